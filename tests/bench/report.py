@@ -46,7 +46,7 @@ def _disturbance(found: Results) -> Iterator[str]:
     others = found.disturbance()
     yield (
         f"Medians of {len({row.round for row in found.rows})} rounds in turns; ratios are medians "
-        "of each round's ratio to etcd."
+        "of each round's ratio."
     )
     if others > QUIET_CORES:
         yield (
@@ -57,19 +57,19 @@ def _disturbance(found: Results) -> Iterator[str]:
 
 def _speeds(found: Results) -> Iterator[str]:
     systems = [system for system in found.systems() if system != ALONE]
-    ratios = _compared(found)
+    others = [system for system in systems if system != "raftd" and "raftd" in systems]
     heads = "".join(f" | {name:^30}" for name in systems)
-    yield f"{'':18}{heads}" + (f" | {'raftd / etcd':^23}" if ratios else "")
+    yield f"{'':18}{heads}" + "".join(f" | {'raftd / ' + other:^23}" for other in others)
     heads = f" | {'op/s':>7} {'p50 ms':>7} {'p99 ms':>7} {'CPU s':>6}" * len(systems)
-    yield f"{'':18}{heads}" + (f" | {'op/s':>5} {'p50':>5} {'p99':>5} {'CPU':>5}" if ratios else "")
+    yield f"{'':18}{heads}" + f" | {'op/s':>5} {'p50':>5} {'p99':>5} {'CPU':>5}" * len(others)
     for scenario in _scenarios(found, systems):
         cells = "".join(f" | {_speed(found, scenario, system)}" for system in systems)
-        yield f"{scenario:18}{cells}" + (_ratios(found, scenario) if ratios else "")
+        yield f"{scenario:18}{cells}" + "".join(_ratios(found, scenario, each) for each in others)
     yield "CPU s: processor seconds of all servers for 10,000 operations."
     yield f"pipelined: {WINDOW} calls in flight on one connection."
     yield "txn: puts a key if another one does not exist."
     yield f"watched: a put ends when {WATCHERS:,} watchers have seen it."
-    if ratios:
+    if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"
         yield "as raftd's always have; the ratios there are of raftd's usual figures to that."
     if ALONE in found.systems():
@@ -83,10 +83,6 @@ def _scenarios(found: Results, systems: list[str]) -> list[str]:
     return list(dict.fromkeys(row.scenario for row in found.rows if row.system in systems))
 
 
-def _compared(found: Results) -> bool:
-    return {"raftd", "etcd"} <= set(found.systems())
-
-
 def _speed(found: Results, scenario: str, system: str) -> str:
     values = [found.median(scenario, system, of) for of in _FIELDS.values()]
     if values[0] is None:
@@ -97,9 +93,12 @@ def _speed(found: Results, scenario: str, system: str) -> str:
     return text + (f" {errors} ERRORS" if errors else "")
 
 
-def _ratios(found: Results, scenario: str) -> str:
+def _ratios(found: Results, scenario: str, other: str) -> str:
     own = scenario.removesuffix("-apart")
-    ratios = [found.ratio(own, "raftd", of, other_scenario=scenario) for of in _FIELDS.values()]
+    ratios = [
+        found.ratio(own, "raftd", of, other_scenario=scenario, other=other)
+        for of in _FIELDS.values()
+    ]
     return " |" + "".join(" " * 6 if each is None else f" {each:5.2f}" for each in ratios)
 
 

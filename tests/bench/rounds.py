@@ -74,7 +74,8 @@ class Rounds:
                 )
                 return
             for scenario in scenarios:
-                for cluster in self._clusters:
+                # The first one shares the machine with what the last scenario has left to do.
+                for cluster in self._clusters[:: -1 if number % 2 else 1]:
                     if scenario.apart and cluster.name != "etcd":
                         continue
                     leader = cluster.leader()
