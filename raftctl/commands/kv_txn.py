@@ -74,7 +74,7 @@ def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> No
 
     Either everything is done, at one revision, or nothing. No other write comes between. Give
     comparisons and operations as options, or in a JSON FILE (- is standard input). Ends with 8 if a
-    comparison is false, and says which.
+    comparison is false, and says which. Ends with 1 if it was done, but what it has read is lost.
     """
     if file is None:
         parameters = _from_options(given, base64=base64)
@@ -90,6 +90,12 @@ def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> No
         session.printer.json(_as_json(answer, base64=base64))
     else:
         _show(session, answer, base64=base64)
+    if lost := answer.get("results_lost"):
+        what = "the transaction" if answer["succeeded"] else "compare failed and the else part"
+        raise Failure(
+            f"{what} was done, but what it has read is lost: {lost}; do not repeat it",
+            ExitCode.FAILED,
+        )
     if not answer["succeeded"]:
         false = [parameters["compare"][number] for number in answer["failed"]]
         sentences = "; ".join(_in_words(each) for each in false)
@@ -202,6 +208,7 @@ def _items(answer: dict[str, Any]) -> Iterable[Item]:
 
 
 def _as_json(answer: dict[str, Any], *, base64: bool) -> dict[str, Any]:
+    lost = answer.get("results_lost")
     results = []
     for result in answer["results"]:
         items = [encoding.item_json(item, base64=base64) for item in result["items"]]
@@ -214,4 +221,4 @@ def _as_json(answer: dict[str, Any], *, base64: bool) -> dict[str, Any]:
         "revision": answer["revision"],
         "failed": answer["failed"],
         "results": results,
-    }
+    } | ({"results_lost": lost} if lost else {})

@@ -56,11 +56,12 @@ TOLD_AT_ONCE = 128
 """Sessions that hear of an answer in one turn of the event loop."""
 FILE_INTERVAL = 0.1
 """Seconds between two looks at a file whose client has left."""
+CLOCK = time.CLOCK_BOOTTIME
 _GONE = "it has ended, or was revoked"
 
 
 def boot_time() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(CLOCK)
 
 
 class Leases:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
+import msgspec
 import trio
 
 from raftd import errors
@@ -27,6 +28,7 @@ from raftd.state_machine.kv.schema import last_event_id
 T = TypeVar("T")
 _TIME_TO_READ = 1.0
 """Seconds, at least, for what a transaction has read, once it was done."""
+_RETRY_INTERVAL = 0.2
 
 
 class Store:
@@ -48,7 +50,8 @@ class Store:
     def txn(self, txn: Txn, *, uid: int, timeout: float) -> Answer[Outcome]:
         """Compare, then change and read, all at one revision.
 
-        A false comparison is no error. Refused: it would read or change too much."""
+        A false comparison is no error. Refused: it would read or change too much. If it has
+        changed something, its results can be lost: see Outcome."""
         applied = self._propose(txn, uid=uid, timeout=timeout)
         done: Promise[Outcome] = Promise()
         deadline = trio.current_time() + timeout
@@ -124,13 +127,8 @@ class Store:
         if query is None:
             done.set(outcome.outcome(txn, decided, ()))
             return
-        answer = self._node.read(
-            commands.encode(query),
-            stale=self._node.applied_index >= decided.revision,
-            timeout=max(_TIME_TO_READ, deadline - trio.current_time()),
-        )
-        answer.recipient = done.recipient
-        answer.when_done(partial(_put_together, txn, decided, done))
+        deadline = max(deadline, trio.current_time() + _TIME_TO_READ)
+        _Reading(self._node, txn, decided, query, deadline, done).begin()
 
     def read(
         self, query: Query, decode: Callable[[bytes], T], *, stale: bool, timeout: float
@@ -157,6 +155,52 @@ class Store:
         )
 
 
+class _Reading(msgspec.Struct, frozen=True):
+    """Finds in the history what a transaction has read, and gives `done` the outcome."""
+
+    node: Node
+    txn: Txn
+    decided: Decided
+    query: Past
+    deadline: float
+    done: Promise[Outcome]
+
+    def begin(self) -> None:
+        answer = self.node.read(
+            commands.encode(self.query),
+            stale=self.node.applied_index >= self.decided.revision,
+            timeout=self.deadline - trio.current_time(),
+        )
+        answer.recipient = self.done.recipient
+        answer.when_done(self._answered)
+
+    def _answered(self, answer: Promise[bytes]) -> None:
+        try:
+            found: Pages = decode_answer(answer.result())
+        except errors.CallFailed as error:
+            self._failed(error)
+            return
+        if found.pages[0].applied_index < self.decided.revision:
+            self._failed(errors.Busy("this node's state was replaced by an older one"))
+        else:
+            self.done.set(outcome.outcome(self.txn, self.decided, found.pages))
+
+    def _failed(self, error: errors.CallFailed) -> None:
+        decided, now = self.decided, trio.current_time()
+        may_pass = isinstance(error, errors.Busy | errors.NoQuorum)
+        if may_pass and now < self.deadline:
+            self.node.core.scheduler.at(min(now + _RETRY_INTERVAL, self.deadline), self.begin)
+        elif not any(decided.counts):  # it has changed nothing, so it can fail like a read
+            if isinstance(error, errors.Trimmed):
+                error = errors.Busy("what the transaction has read was trimmed; try again")
+            self.done.fail(error)
+        elif may_pass:
+            text = f"the transaction was done as revision {decided.revision}, but the time was over"
+            self.done.fail(errors.OutcomeUnknown(f"{text} before its keys were read: {error}"))
+        else:
+            self.done.set(Outcome(decided.revision, decided.failed[0], (), str(error)))
+
+
 def _result(applied: bytes) -> Changed | Decided:
     result: commands.Result = commands.decode_result(applied)
     match result:
@@ -171,22 +215,6 @@ def _changed(applied: bytes) -> Changed:
     result = _result(applied)
     assert isinstance(result, Changed)
     return result
-
-
-def _put_together(
-    txn: Txn, decided: Decided, done: Promise[Outcome], answer: Promise[bytes]
-) -> None:
-    try:
-        pages: Pages = decode_answer(answer.result())
-    except errors.CallFailed as error:
-        done.fail(
-            errors.OutcomeUnknown(
-                f"the transaction was done as revision {decided.revision}, but what it has read is"
-                f" not known: {error}"
-            )
-        )
-    else:
-        done.set(outcome.outcome(txn, decided, pages.pages))
 
 
 def decode_answer(answer: bytes) -> Any:

@@ -267,7 +267,8 @@ def _change(reply: Parameters) -> Change:
 def _outcome(reply: Parameters) -> Outcome:
     failed = tuple(each for each in _list(reply, "failed") if type(each) is int)
     results = tuple(_result(each) for each in _list(reply, "results"))
-    return Outcome(reply["succeeded"] is True, _number(reply, "revision"), failed, results)
+    lost = str(reply["results_lost"]) if reply.get("results_lost") else None
+    return Outcome(reply["succeeded"] is True, _number(reply, "revision"), failed, results, lost)
 
 
 def _result(fields: Parameters) -> Result:

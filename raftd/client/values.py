@@ -189,12 +189,17 @@ class Result:
 @dataclass(frozen=True, slots=True)
 class Outcome:
     """`succeeded`: all comparisons were true, so the operations in `then` were done, else those in
-    `otherwise`. `failed` has the numbers of the comparisons that were false, from 0."""
+    `otherwise`. `failed` has the numbers of the comparisons that were false, from 0.
+
+    `results` has one for each operation. Very rarely it is empty, and `results_lost` says why: the
+    transaction has changed keys, but the node cannot find out any more what it has read.
+    """
 
     succeeded: bool
     revision: int
     failed: tuple[int, ...] = ()
     results: tuple[Result, ...] = ()
+    results_lost: str | None = None
 
     def __bool__(self) -> bool:
         return self.succeeded

@@ -1,11 +1,12 @@
 """The SQLite file with the replicated state: its format, and how it is opened, checked and copied.
 
 `kv.db` is valid if and only if its application id and schema version are the ones below, its
-tables are exactly `position` and those of raftd.state_machine.tables, SQLite's quick_check finds no
-fault, and `position` has its one row: index and term of the last entry applied, written in the same
-transaction as what that entry did; a few bytes of context (raftd.state_machine.state_hash); and
-`began_at`, the index at which the log of this cluster began. That is 1, or a much higher index if
-the cluster was made from the data of an older one (`begin_at`).
+tables are exactly `position`, `answers` (raftd.state_machine.answers) and those of
+raftd.state_machine.tables, SQLite's quick_check finds no fault, and `position` has its one row:
+index and term of the last entry applied, written in the same transaction as what that entry did; a
+few bytes of context (raftd.state_machine.state_hash); and `began_at`, the index at which the log of
+this cluster began. That is 1, or a much higher index if the cluster was made from the data of an
+older one (`begin_at`).
 
 SQLite writes each transaction to its write-ahead log, `kv.db-wal`, without waiting for the disk. A
 checkpoint syncs that log, copies it into `kv.db`, and syncs that (WAL mode, synchronous=NORMAL). So
@@ -25,6 +26,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from raftd.open_files import patiently
+from raftd.state_machine import answers
 from raftd.state_machine.errors import (
     Damaged,
     OSErrors,
@@ -42,10 +44,11 @@ APPLICATION_ID = 0x7261_6674  # "raft"
 SCHEMA_VERSION = 1
 Schema = Mapping[str, str]
 """For each table and index the statement that creates it."""
-_POSITION = {
+_OWN_TABLES = {
     "position": "CREATE TABLE position (one INTEGER PRIMARY KEY CHECK (one = 1),"
     " last_applied_index INTEGER NOT NULL, last_applied_term INTEGER NOT NULL,"
     " context BLOB NOT NULL, began_at INTEGER NOT NULL) STRICT",
+    **answers.SCHEMA,
 }
 PAGE_BYTES = 2048
 """A put writes whole pages to the write-ahead log. Smaller ones make large values slower."""
@@ -275,7 +278,7 @@ def _check(connection: sqlite3.Connection, path: Path, tables: Schema) -> None:
         )
     # The very same tables and nothing else: no triggers, no views.
     found = dict(connection.execute("SELECT name, sql FROM sqlite_schema").fetchall())
-    if found != {**_POSITION, **tables}:
+    if found != {**_OWN_TABLES, **tables}:
         raise Damaged("its tables are not those of this raftd")
     # SQLite itself reads zeros where a last page is cut short.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
@@ -295,7 +298,7 @@ def _create(path: Path, tables: Schema, durable: bool) -> sqlite3.Connection:
         with Transaction(connection, "IMMEDIATE"):
             connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
-            for statement in (*_POSITION.values(), *tables.values()):
+            for statement in (*_OWN_TABLES.values(), *tables.values()):
                 connection.execute(statement)
             connection.execute("INSERT INTO position VALUES (1, 0, 0, x'', 1)")
         _tune(connection, durable)

@@ -38,8 +38,11 @@ def committed(entry: Entry, feature_level: int) -> Committed:
             pass  # it does nothing
         else:
             body, uid, node = command.body, command.uid, command.node
-            return Committed(index, term, time_ms, body, uid, node, feature_level)
-    return Committed(index, term, time_ms, None, feature_level=feature_level)
+            return Committed(
+                index, term, time_ms, body, uid, node, feature_level, command.id, command.oldest_id
+            )
+    members = () if entry.configuration is None else entry.configuration.members
+    return Committed(index, term, time_ms, None, feature_level=feature_level, members=members)
 
 
 def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes]:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from raftd.state_machine import database
+from raftd.state_machine import answers, database
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.errors import Damaged, OSErrors, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -105,6 +105,7 @@ class SqliteState:
         assert batch[0].index == self._last_applied + 1, "entries are applied in order"
         with self._os_errors, self._transaction as cursor:
             results = self._results(cursor, batch)
+            answers.keep(cursor, batch, results)
             last = batch[-1]
             kept = self._context if context is None else context(results)
             cursor.execute(_ADVANCE, (last.index, last.term, kept))
@@ -116,7 +117,7 @@ class SqliteState:
         apply = self._tables.apply
         results = []
         rows = self._writer.total_changes
-        logged = database.PAGE_BYTES  # for the position
+        logged = 2 * database.PAGE_BYTES  # for the position and the answers
         for entry in batch:
             result = b""
             if entry.body is not None:
@@ -127,6 +128,10 @@ class SqliteState:
         pages = (self._writer.total_changes - rows) // 2
         self._logged_bytes += logged + pages * database.PAGE_BYTES
         return results
+
+    def answers(self, node: str) -> dict[bytes, bytes]:
+        with self._os_errors:
+            return answers.find(self._cursor, node)
 
     @contextmanager
     def reading(self) -> Iterator[None]:

@@ -33,12 +33,17 @@ ID_BYTES = 8
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The payload of a COMMAND entry: the user who gave the command, on which node, and `body`,
-    which only the state machine understands. No other command has the same `id`, of ID_BYTES."""
+    which only the state machine understands. No other command has the same `id`, of ID_BYTES.
+
+    `oldest_id` is the id of the node's oldest command whose client still waits, which may be this
+    one (raftd.state_machine.answers). It is empty if nobody waits for the result of this command.
+    """
 
     id: bytes
     uid: int
     node: str
     body: bytes
+    oldest_id: bytes = b""
 
 
 class Committed(msgspec.Struct, frozen=True, gc=False):
@@ -46,6 +51,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
 
     `uid` and `node`: who gave the command, and on which node. `feature_level`: what all members
     support (raftd.state_machine.features). A changed effect or result begins with its level.
+    `id` and `oldest_id` are those of the Command. `members`: all of them, if the entry sets them.
     """
 
     index: int
@@ -55,6 +61,9 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
     uid: int = 0
     node: str = ""
     feature_level: int = 0
+    id: bytes = b""
+    oldest_id: bytes = b""
+    members: tuple[str, ...] = ()
 
 
 class StateMachine(Protocol):
@@ -104,6 +113,11 @@ class StateMachine(Protocol):
         node tries again if the disk is full (ENOSPC, EDQUOT) or another process has locked the
         state (EBUSY). After any other error the node ends.
         """
+        ...
+
+    def answers(self, node: str) -> dict[bytes, bytes]:
+        """The results of applied commands for which clients of `node` may still wait, by the ids of
+        the commands. They are part of snapshots. Call this while nothing is applied."""
         ...
 
     def read(self, query: bytes) -> bytes:

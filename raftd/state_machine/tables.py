@@ -12,7 +12,7 @@ reaches it, after its log entry has been committed:
 
 1. `SqliteState.apply` begins a transaction for all entries that are waiting.
 2. It calls `Tables.apply` for each command among them. That changes rows and returns the result.
-3. It stores the index of the last entry in the same transaction, and commits.
+3. It stores the results and the index of the last entry in the same transaction, and commits.
 
 Every node applies the same commands, and all must end with the same rows and results. The nodes
 compare both. A node that differs stops serving. Therefore:

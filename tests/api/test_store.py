@@ -82,14 +82,6 @@ async def test_a_transaction(store: Store) -> None:
     assert await store.txn(txn, uid=0, timeout=1) == failed
 
 
-async def test_a_transaction_is_done_although_it_is_not_known_what_it_has_read(
-    store: Store, node: FakeNode
-) -> None:
-    node.unreadable = errors.Busy("later")
-    with pytest.raises(errors.OutcomeUnknown, match=r"was done as revision 1, but .*: later"):
-        await store.txn(Txn((), (Put(b"a", b"1"), Get(b"a"))), uid=0, timeout=1)
-
-
 async def test_the_reason_of_a_failure(store: Store, node: FakeNode) -> None:
     with pytest.raises(errors.Invalid, match="1 to 4096 bytes"):
         await store.put(b"", b"", uid=0, timeout=1)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from raftd import errors
 from raftd.client import (
     Client,
     Compare,
@@ -67,6 +68,15 @@ def test_a_transaction_says_what_it_compared_and_read(client: Client) -> None:
     again = client.txn([Compare("a", value="1"), Compare("b", absent=True)], [], [Get("b")])
     assert (again.succeeded, again.failed) == (False, (0, 1))
     assert again.results[0].item == client.get("b")
+
+
+def test_a_transaction_is_done_although_its_results_are_lost(
+    client: Client, node: FakeNode
+) -> None:
+    node.unreadable = errors.Trimmed(7)
+    done = client.txn([], [Get("a"), Put("a", "1")])
+    assert (done.succeeded, done.revision, done.results) == (True, 1, ())
+    assert done.results_lost == "the history before revision 7 was trimmed"
 
 
 def test_keys_are_deleted_with_their_lease_or_session(client: Client, node: FakeNode) -> None:

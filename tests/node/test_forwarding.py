@@ -28,7 +28,6 @@ from raftd.wire.client_messages import (
     ForwardResponse,
 )
 from tests.node.cluster import Cluster, Host, running, until
-from tests.node.test_snapshots import SMALL, grow
 
 RUN = 7
 
@@ -170,29 +169,6 @@ async def test_a_write_that_never_reached_the_leader_was_not_done(
         del cluster.network.dialled[follower.name, leader.name]
         with pytest.raises(NoQuorum, match="nothing was done"):
             await follower.put("a", "1", timeout=0.3)
-
-
-async def test_the_outcome_is_unknown_if_a_snapshot_hides_it(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    """The leader of the write's term is gone, and nobody else knows the result."""
-    async with running(
-        tmp_path, raft=SMALL, segment_bytes=8192, snapshot_log_bytes=32_768
-    ) as cluster:
-        old = await cluster.leader()
-        cluster.network.isolate(old.name, cluster.names)
-        async with trio.open_nursery() as nursery:
-
-            async def write() -> None:
-                with pytest.raises(OutcomeUnknown, match=writes.HIDDEN):
-                    await old.put("a", "1", timeout=1000)
-
-            nursery.start_soon(write)
-            leader = await cluster.leader(among=[n for n in cluster.names if n != old.name])
-            await grow(leader, 200)
-            await until(lambda: leader.disk.first_index > 50)
-            cluster.network.heal()
-        assert await old.put("b", "1", timeout=60)
 
 
 # ---- the leader

@@ -111,6 +111,19 @@ def test_which_comparison_was_false(
     assert result.err == f"raftctl: compare failed: {sentence}\n"
 
 
+def test_lost_results_are_not_taken_for_missing_keys(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    answer = refused() | {"succeeded": True, "results_lost": "it was trimmed"}
+    daemon.answers["Txn"] = answer
+    words = "kv", "txn", "--get", "k", "--put", "k", "v"
+    result = raftctl(*words)
+    assert (result.code, result.text) == (1, "revision 9\n")
+    assert result.err == (
+        "raftctl: the transaction was done, but what it has read is lost: it was trimmed;"
+        " do not repeat it\n"
+    )
+    assert json.loads(raftctl("-o", "json", *words).text) == answer
+
+
 def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Txn"] = refused(0, 2)
     compare = [

@@ -5,12 +5,14 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
-from tests.simulation import campaign, mutations
+from tests.simulation import campaign, mutations, stories
 from tests.simulation.plan import plan
+from tests.simulation.stage import play
 from tests.simulation.state_trace import StateTrace
-from tests.simulation.world import World
+from tests.simulation.world import Result, World
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -20,6 +22,9 @@ def main(arguments: Sequence[str]) -> int:
         return mutations.main(options.only, afresh=options.afresh)
     if options.seeds is not None:
         return campaign.main(options.first, options.seeds, options.jobs)
+    if options.story is not None:
+        world = play(stories.ALL[options.story], options.seed or 0)
+        return 1 if _show(world, options.last, options.mutation).property else 0
     if options.seed is None:
         print("Which seed? `python -m tests.simulation SEED`, or `--seeds N` for many.")
         return 2
@@ -32,22 +37,26 @@ def replay(
     """One seed, with its trace: the same every time."""
     trace = StateTrace() if state_trace else None
     world = World(plan(seed), state_trace=trace)
-    if mutation is None:
-        result = world.run()
-    else:
-        with mutations.applied(mutations.find(mutation)):
-            result = world.run()
+    print(world.plan)
+    result = _show(world, last, mutation)
     if state_trace is not None and trace is not None:
         state_trace.write_bytes(b"".join(trace.lines))
-    print(world.plan)
-    print(world.trace.text(last))
     print(campaign.one_line(result))
     return 1 if result.property else 0
+
+
+def _show(world: World, last: int | None, mutation: str | None) -> Result:
+    """Run it, and print its trace."""
+    with nullcontext() if mutation is None else mutations.applied(mutations.find(mutation)):
+        result = world.run()
+    print(world.trace.text(last))
+    return result
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     parser.add_argument("seed", type=int, nargs="?", help="replay this seed and print its trace")
+    parser.add_argument("--story", choices=stories.ALL, help="play this instead of random faults")
     parser.add_argument("--last", type=int, help="with SEED: only so many lines of the trace")
     parser.add_argument("--mutation", help="with SEED: with this deliberate bug")
     parser.add_argument(

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from raftd.errors import CallFailed, OutcomeUnknown
-from raftd.node.requests.writes import HIDDEN
 from raftd.state_machine.kv import outcome
 from raftd.state_machine.kv.commands import (
     Changed,
@@ -109,13 +108,10 @@ class Client:
         )
 
     def _check_reason(self, operation: Operation, error: OutcomeUnknown, *, is_late: bool) -> None:
-        """While a node runs, an outcome is unknown only for these reasons."""
-        if is_late:
-            self._world.count("outcome unknown in time")
-        elif str(error) == HIDDEN:
-            self._world.count("outcome hidden by a snapshot")
-        else:
+        """While a node runs, an outcome is unknown only if the client's time was over."""
+        if not is_late:
             raise Violation("exactly once", f"{error}: {operation}")
+        self._world.count("outcome unknown in time")
 
     async def _read(self, process: Process, operation: Operation, timeout: float) -> Seen:
         outcomes = self._world.outcomes

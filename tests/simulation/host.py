@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from random import Random
 from typing import TYPE_CHECKING
 
+from raftd.api import leases
 from raftd.raft.configuration import Configuration
 from tests.simulation.machine import Machine
 from tests.simulation.shadow import Durable
@@ -24,6 +26,8 @@ class Host:
         self.files = SimulatedFiles()
         self.files.dice = self.random
         self.clock = Clock(self.random.uniform(0.0, 1000.0))
+        self.boot_clock = self.clock
+        """Another one if the machine can sleep, because only this one goes on then."""
         self.process: Process | None = None
         self.is_unwinding = False
         """The tasks of a dead process have not ended yet."""
@@ -44,6 +48,11 @@ class Host:
         self.disk_latency = disk_latency
         self.slow_disk = 0.0
         """Seconds that each call on the disk may take on top."""
+
+    @property
+    def lease_clock(self) -> Clock:
+        """The one by which raftd tells holders how long their leases last."""
+        return self.boot_clock if leases.CLOCK == time.CLOCK_BOOTTIME else self.clock
 
     def disk_time(self) -> float:
         """How long the next call on the disk takes."""

@@ -55,7 +55,7 @@ class WatchedLeases(Leases):
     least_ttl_ms = 1
 
     def __init__(self, locks: Locks, process: Process) -> None:
-        clock, world = process.host.clock, process.world
+        clock, world = process.host.lease_clock, process.world
         super().__init__(process.node, Store(process.node), lambda: clock.local(world.now))
         self._locks = locks
         self._process = process
@@ -77,7 +77,7 @@ class Locks:
         self._applied = 0
         self._promised: dict[int, tuple[Clock, int]] = {}
         """Until when the holder of each lease relies on it, by which clock."""
-        self._gone: set[int] = set()
+        self.gone: set[int] = set()
         self._writes: list[tuple[int, int]] = []
         """Revisions and tokens."""
 
@@ -99,8 +99,8 @@ class Locks:
 
     def promise(self, process: Process, held: Held) -> None:
         """The holder may rely on the lease until then."""
-        self._promised[held.id] = process.host.clock, held.until_ms
-        if held.id in self._gone:
+        self._promised[held.id] = process.host.lease_clock, held.until_ms
+        if held.id in self.gone:
             with self._world.judging:
                 self._check(held.id, "was ended before that")
 
@@ -125,7 +125,7 @@ class Locks:
                 ids = [id_ for id_, _ in leases]
             case LeaseRevoke(revoked):
                 ids = [*revoked]
-        self._gone.update(ids)
+        self.gone.update(ids)
         for id_ in ids:
             self._world.count("lease ended" if entry.body[1] == END else "lease revoked")
             self._check(id_, f"is ended by entry {entry.index} of term {entry.term}")
@@ -142,7 +142,7 @@ class Locks:
             )
 
     def lost(self, error: LeaseLost) -> None:
-        if error.lease not in self._gone:
+        if error.lease not in self.gone:
             raise Violation("a loss is true", f"{error}, but nothing has ended it")
 
     def held(self, holder: LockClient) -> None:
@@ -251,7 +251,7 @@ class LockClient:
         oldest = min(found.items, key=lambda item: item.created, default=None)
         if oldest is None or oldest.lease != session.id:
             return
-        self._clock, self._until_ms = process.host.clock, session.until_ms
+        self._clock, self._until_ms = process.host.lease_clock, session.until_ms
         self._token = oldest.created
         if not self.relies:
             return

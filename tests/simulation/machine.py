@@ -14,6 +14,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 
+from raftd.state_machine import answers
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
@@ -33,7 +34,7 @@ class Machine:
         database = _open()
         database.execute("PRAGMA page_size = 512")
         database.execute(POSITION)
-        for statement in KeyValueTables.schema.values():
+        for statement in (*answers.SCHEMA.values(), *KeyValueTables.schema.values()):
             database.execute(statement)
         database.execute("INSERT INTO position VALUES (0, x'')")
         self._use(database)
@@ -74,6 +75,7 @@ class Machine:
         results = [
             b"" if entry.body is None else self._tables.apply(cursor, entry) for entry in batch
         ]
+        answers.keep(cursor, batch, results)
         if context is not None:
             self.context = context(results)
         self.last_applied = batch[-1].index
@@ -82,6 +84,9 @@ class Machine:
         self._images.append(self.image())
         self.watch(batch, results)
         return results
+
+    def answers(self, node: str) -> dict[bytes, bytes]:
+        return answers.find(self._cursor, node)
 
     def read(self, query: bytes) -> bytes:
         return self._tables.query(self._cursor, query, self.last_applied)

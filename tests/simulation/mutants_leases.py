@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+import time
+from collections.abc import Mapping, Sequence
 from sqlite3 import Cursor
 from typing import Any
 
@@ -10,24 +12,25 @@ import msgspec
 import trio
 
 from raftd.api import leases as api
-from raftd.api.sessions import Held
-from raftd.errors import LeaseLost
-from raftd.node.applying.proposal import Proposal
+from raftd.api.locks import Locks
+from raftd.api.sessions import Held, Place, Session
+from raftd.errors import LeaseLost, NoQuorum
 from raftd.node.requests.lease_times import LeaseTimes
 from raftd.node.requests.leases import Leases
-from raftd.node.requests.writes import Writes
 from raftd.raft.state import LEADER
 from raftd.state_machine.kv import leases as tables
 from raftd.state_machine.kv.commands import LeaseAge, LeaseCommand, LeaseEnd, encode
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 from raftd.state_machine.state_machine import Committed
+from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
+from tests.simulation import stories
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 
 # ---- the leader
 
 
-@mutation("a keep-alive is answered without asking a majority", "locks")
+@mutation("a keep-alive is answered without asking a majority", story=stories.sleeping_leader)
 def keep_alive_without_a_round(patches: Patches) -> None:
     async def ask(self: Leases, timeout_ms: int) -> int:
         await trio.lowlevel.checkpoint()
@@ -36,8 +39,51 @@ def keep_alive_without_a_round(patches: Patches) -> None:
     patches.set(Leases, "_ask_majority", ask)
 
 
-@mutation("a leader counts before the first entry of its term is committed", "locks")
-def counts_before_the_first_entry(patches: Patches) -> None:
+@mutation("a keep-alive is answered because of earlier answers", story=stories.sleeping_leader)
+def keep_alive_by_earlier_answers(patches: Patches) -> None:
+    async def ask(self: Leases, timeout_ms: int) -> int:
+        await trio.lowlevel.checkpoint()
+        if not self._core.raft.has_quorum():
+            raise NoQuorum("nobody answers")
+        return self._state.commit_index
+
+    patches.set(Leases, "_ask_majority", ask)
+
+
+@mutation("a leader says `gone` without asking a majority", story=stories.lease_of_the_next_leader)
+def gone_without_a_round(patches: Patches) -> None:
+    async def confirm(self: Leases, times: LeaseTimes, request: KeepAliveRequest) -> Any:
+        if not (await self._find(request.ids)).leases:
+            return KeepAliveResponse(request.ids, ())
+        return await original(self, times, request)
+
+    original = patches.set(Leases, "_confirm", confirm)
+
+
+@mutation("a keep-alive is answered after the end was proposed", story=stories.end_in_the_log)
+def keep_alive_after_the_end(patches: Patches) -> None:
+    patches.set(LeaseTimes, "end_index", lambda self, ids: 0)
+
+
+@mutation("that a long lease was kept alive is not in the log", story=stories.long_lease)
+def long_leases_in_memory(patches: Patches) -> None:
+    async def renew(self: Leases, term: int, leases: Sequence[Lease]) -> None:
+        await trio.lowlevel.checkpoint()
+
+    patches.set(Leases, "_renew_long", renew)
+
+
+@mutation(
+    "a keep-alive is answered before the first entry of the term is committed",
+    story=stories.end_in_the_log_of_an_old_leader,
+)
+def keep_alive_before_the_first_entry(patches: Patches) -> None:
+    async def keep_alive(self: Leases, request: KeepAliveRequest) -> KeepAliveResponse:
+        times = self._count()
+        if times is None:
+            raise NoQuorum("it does not lead")
+        return await self._confirm(times, request)
+
     def count(self: Leases) -> LeaseTimes | None:
         if self._state.role is not LEADER:
             self._times = None
@@ -45,10 +91,11 @@ def counts_before_the_first_entry(patches: Patches) -> None:
             self._times = LeaseTimes(self._state.current_term, trio.current_time())
         return self._times
 
+    patches.set(Leases, "_keep_alive", keep_alive)
     patches.set(Leases, "_count", count)
 
 
-@mutation("a leader goes on from the times of its last term", "locks")
+@mutation("a leader goes on from the times of its last term", story=stories.leader_comes_back)
 def times_of_an_earlier_term(patches: Patches) -> None:
     def count(self: Leases) -> LeaseTimes | None:
         times = self._times
@@ -76,7 +123,10 @@ def new_leader_gives_no_time(patches: Patches) -> None:
     original = patches.set(LeaseTimes, "learn", learn)
 
 
-@mutation("the leader does not wait longer than the holder, whose clock may be slower", "locks")
+@mutation(
+    "the leader does not wait longer than the holder, whose clock may be slower",
+    story=stories.fast_leader,
+)
 def no_margin(patches: Patches) -> None:
     def is_over(self: LeaseTimes, lease: Lease, now: float) -> bool:
         return now - self._renewed[lease.id] > lease.ttl_ms / 1000
@@ -84,14 +134,17 @@ def no_margin(patches: Patches) -> None:
     patches.set(LeaseTimes, "_is_over", is_over)
 
 
-@mutation("the end of a lease is sent to the new leader, and has an effect in any term", "locks")
+@mutation(
+    "the end of a lease is sent to the new leader, and has an effect in any term",
+    story=stories.leader_comes_back,
+)
 def end_is_forwarded(patches: Patches) -> None:
     def count(self: Leases) -> LeaseTimes | None:
         return original_count(self) if self._state.role is LEADER else self._times
 
-    def append(self: Leases, command: LeaseEnd | LeaseAge) -> Proposal:
-        writes = Writes(self._core, self._applier, self._peers)
-        return writes.propose(encode(command), uid=0, timeout=5)  # type: ignore[return-value]
+    def append(self: Leases, command: LeaseEnd | LeaseAge) -> int:
+        self._writes.propose(encode(command), uid=0, timeout=5)
+        return self._state.log.last_index + 1
 
     def apply(cursor: Cursor, entry: Committed, command: LeaseCommand) -> Any:
         if isinstance(command, LeaseEnd):
@@ -106,7 +159,39 @@ def end_is_forwarded(patches: Patches) -> None:
 # ---- the holder's node
 
 
-@mutation("a resumed session has its full time without a new keep-alive", "locks")
+@mutation("a lease is counted from the arrival of the answer", story=stories.slow_answers)
+def lease_counts_from_the_answer(patches: Patches) -> None:
+    async def keep_alive(self: api.Leases, lease: int, **options: Any) -> Held:
+        held = await original(self, lease, **options)
+        return Held.since(self._boot_clock(), lease, held.ttl_ms)
+
+    original = patches.set(api.Leases, "keep_alive", keep_alive)
+
+
+@mutation("a session is counted from the arrival of the answer", story=stories.slow_answers)
+def session_counts_from_the_answer(patches: Patches) -> None:
+    async def tell(self: api.Leases, ids: Sequence[int], _: float, lost: Mapping[int, str]) -> None:
+        await original(self, ids, self._boot_clock(), lost)
+
+    original = patches.set(api.Leases, "_tell", tell)
+
+
+@mutation("the holder's clock stands still while it sleeps", story=stories.sleeping_leader)
+def holder_counts_monotonic_time(patches: Patches) -> None:
+    patches.set(api, "CLOCK", time.CLOCK_MONOTONIC)
+
+
+@mutation("a waiter does not look at its own key", story=stories.waiter_without_a_key)
+def waiter_ignores_its_key(patches: Patches) -> None:
+    async def look(self: Locks, lock: bytes, session: Session, token: int, holders: int) -> None:
+        await trio.sleep(0.2)
+        claims = await self.list(lock, stale=False, timeout=5)
+        session.move(Place(sum(claim.token < token for claim in claims), token))
+
+    patches.set(Locks, "_look", look)
+
+
+@mutation("a resumed session has its full time without a new keep-alive", story=stories.late_resume)
 def resumed_without_a_keep_alive(patches: Patches) -> None:
     async def resume(self: api.Leases, lease: int, uid: int, timeout: float) -> Held:
         found = await self._find(lease, uid, timeout)

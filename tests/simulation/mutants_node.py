@@ -27,9 +27,11 @@ from raftd.raft.state import LEADER
 from raftd.raft.update import Update
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Call, Scheduler, Timer
+from raftd.state_machine import answers
 from raftd.state_machine.kv.commands import Changed, encode
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import ForwardRequest
+from tests.simulation import stories
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 
@@ -254,6 +256,21 @@ def applied_write_is_sent_again(patches: Patches) -> None:
             self._end_term()
 
     original = patches.set(Writes, "_applied", applied)
+
+
+@mutation("a node does not look for its writes in a snapshot", story=stories.write_in_a_snapshot)
+def write_in_a_snapshot_is_sent_again(patches: Patches) -> None:
+    patches.set(Writes, "_skipped", Writes._end_term)
+
+
+@mutation("only entries decide that a write was not done", story=stories.write_lost_with_a_log)
+def snapshot_decides_nothing(patches: Patches) -> None:
+    patches.set(Writes, "_skipped", _nothing)
+
+
+@mutation("only the results of a node's last batch are kept")
+def results_are_forgotten_too_early(patches: Patches) -> None:
+    patches.set(answers, "_FORGET", "DELETE FROM answers WHERE node = ? AND ? <= ?")
 
 
 @mutation("a command that nobody takes is never given up")

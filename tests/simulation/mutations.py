@@ -2,7 +2,7 @@
 
 Each is a few lines that take the place of the right ones. For each a seed is written down that
 caught it when it was last looked for; should the code have changed so that it does not any more,
-others are tried, up to `LIMIT`.
+others are tried, up to `LIMIT`. A bug that names a story (stories.py) needs no seed.
 
 Some bugs need so rare a coincidence that hundreds of seeds do not meet it. Ordinary tests show
 them. In tests/raft, a server
@@ -11,14 +11,6 @@ them. In tests/raft, a server
 * sends entries that it has read for an earlier leadership,
 * counts a save although its entries were truncated meanwhile,
 * throws away the log after a snapshot, or replaces a newer snapshot by an older one.
-
-In tests/node/test_leases.py and tests/api/test_leases.py, a leader
-
-* answers a keep-alive without asking a majority, or although the end of the lease is in the log,
-* says that a lease is gone before it has applied the grant,
-* does not tell the next leader that a long lease was kept alive,
-
-or a node counts the time of a lease from when the answer came, and not from when it asked.
 """
 
 from __future__ import annotations
@@ -34,6 +26,7 @@ import msgspec
 from tests.simulation.campaign import known_run
 from tests.simulation.patches import Patches
 from tests.simulation.plan import plan
+from tests.simulation.stage import Story, play
 from tests.simulation.world import Result, World
 
 KNOWN_SEEDS = Path(__file__).with_name("known_seeds.json")
@@ -50,6 +43,7 @@ class Mutation(msgspec.Struct, frozen=True):
     theme: str | None = None
     """Of the seeds that are tried (see plan.py), or `membership`, `locks` or `watches`; `None`: of
     any."""
+    story: Story | None = None
 
     @property
     def seeds(self) -> Iterator[int]:
@@ -75,14 +69,14 @@ ALL: dict[str, Mutation] = {}
 
 
 def mutation(
-    text: str, theme: str | None = None
+    text: str, theme: str | None = None, *, story: Story | None = None
 ) -> Callable[[Callable[[Patches], None]], Callable[[Patches], None]]:
     """Registers a function as a mutation of its own name."""
 
     def register(inject: Callable[[Patches], None]) -> Callable[[Patches], None]:
         name = inject.__name__.replace("_", "-")
         assert name not in ALL, name
-        ALL[name] = Mutation(name, text, inject, theme)
+        ALL[name] = Mutation(name, text, inject, theme, story)
         return inject
 
     return register
@@ -122,7 +116,14 @@ def is_clean(seed: int) -> bool:
 
 
 def hunt(bug: Mutation) -> Caught | None:
-    """Try the known seed, then others until one catches it; None if none does."""
+    """Try the known seed, then others until one catches it; None if none does.
+
+    In a story, the bug has to break a promise: an exception may be a mistake in the mutation."""
+    if bug.story is not None:
+        with applied(bug):
+            result = play(bug.story).run()
+        is_broken = result.property in {"unexpected exception", "assertion in raftd"}
+        return Caught(result, 1) if result.property and not is_broken else None
     known = known_seeds().get(bug.name)
     seeds = [*([] if known is None else [known]), *bug.seeds]
     for tried, seed in enumerate(seeds, start=1):
@@ -165,6 +166,6 @@ def main(only: str | None, *, afresh: bool) -> int:
 
 
 def _lines(seeds: dict[str, int]) -> bytes:
-    names = [bug.name for bug in every()]
+    names = [bug.name for bug in every() if bug.story is None]
     kept = {name: seeds[name] for name in names if name in seeds}
     return msgspec.json.format(msgspec.json.encode(kept), indent=2) + b"\n"

@@ -7,6 +7,7 @@ the transport never sends anything twice. But a node itself may send clients' co
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -133,6 +134,8 @@ class Network:
         self._long_delays = plan.long_delays
         self._timeout = plan.settings.election_timeout[1]
         self.cut: set[tuple[str, str]] = set()
+        self.detour: Callable[[object], float] | None = None
+        """How many seconds longer a message takes. With math.inf, it is lost."""
         self._arrivals: dict[tuple[str, str], float] = {}
         self.messages = 0
         self._batches: set[tuple[int, int]] = set()
@@ -142,6 +145,7 @@ class Network:
         """From now on no message is lost or overtakes another. Whoever still waits for one that was
         lost is told, as TCP does."""
         self.cut.clear()
+        self.detour = None
         self.drop = self.duplicate = self.delay = self.late_votes = 0.0
         for process in self._world.up:
             process.enter(process.port.break_connections)
@@ -149,7 +153,7 @@ class Network:
     def request(self, call: Call) -> None:
         """Bring it to whoever has that name."""
         source = call.sender.name
-        self._carry(source, call.to, self._arrive, call, late=self._is_late_vote(call.request))
+        self._carry(source, call.to, self._arrive, call, late=self._lateness(call.request))
         if b"forward?" in call.request:
             self._look_at_commands(codec.decode(call.request).message)
         if (
@@ -183,7 +187,7 @@ class Network:
     def _answer(self, process: Process, call: Call, answer: Promise[bytes | None]) -> None:
         data = answer.result()
         if data is not None and not process.is_dead:
-            late = self._is_late_vote(data)
+            late = self._lateness(data)
             self._carry(
                 process.name, call.sender.name, self._end, call, call.succeed, data, late=late
             )
@@ -191,6 +195,15 @@ class Network:
     def _end(self, call: Call, how: Callable[..., None], *args: Any) -> None:
         """An answer has come."""
         call.sender.enter(call.sender.port.end, call, how, *args)
+
+    def _lateness(self, data: bytes) -> float:
+        """Seconds that this message takes longer because of what it says."""
+        if self.detour is not None:
+            return self.detour(codec.decode(data).message)
+        if not self._is_late_vote(data):
+            return 0.0
+        self._world.count("late votes")
+        return self._timeout * self._random.uniform(0.5, 1.0)
 
     def _is_late_vote(self, data: bytes) -> bool:
         """So late that another election may have begun, but not too late to arrive."""
@@ -205,20 +218,17 @@ class Network:
         target: str,
         action: Callable[..., object],
         *args: Any,
-        late: bool = False,
+        late: float = 0.0,
     ) -> None:
         """Call `action` at the target's end, after a while, or never."""
         random = self._random.random
         self.messages += 1
-        if (source, target) in self.cut:
+        if (source, target) in self.cut or late == math.inf:
             return
         if self.drop and random() < self.drop:
             self._world.count("drop")
             return
-        arrival = self._world.now + self._delay()
-        if late:
-            self._world.count("late votes")
-            arrival += self._timeout * (0.5 + 0.5 * random())
+        arrival = self._world.now + self._delay() + late
         if self._world.healed:
             arrival = max(arrival, self._arrivals.get((source, target), 0.0))
             self._arrivals[source, target] = arrival

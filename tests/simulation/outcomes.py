@@ -4,6 +4,7 @@ state machine safety   nobody applies other entries than others, in another orde
                        results, or before they are on its own disk
 snapshot               holds the same state, at the same index, on every node
 acknowledged is kept   what a client was told is what was applied
+results are kept       a state has the result of each of its commands for which a member still waits
 no stale read          a read sees whatever any client knew when it was asked (tests/simulation/
                        clients.py compares with `read_floor`)
 """
@@ -30,6 +31,10 @@ class Outcomes:
         self._applied: list[tuple[int, bytes, bytes | None]] = []
         """Term, result and command of each entry."""
         self._contents: dict[int, tuple[int, int]] = {}
+        self._indexes: dict[bytes, int] = {}
+        """Of the applied commands, by their ids."""
+        self._members: tuple[str, ...] = ()
+        """Empty until they are changed."""
         self.read_floor = 0
 
     def applied(
@@ -50,6 +55,8 @@ class Outcomes:
                 )
             if index > len(self._applied):
                 self._applied.append((term, result, entry.body))
+                self._indexes[entry.id] = index
+                self._members = entry.members or self._members
             elif self._applied[index - 1] != (term, result, entry.body):
                 raise Violation(
                     "state machine safety",
@@ -57,6 +64,23 @@ class Outcomes:
                 )
         if not entries:
             self.copied(process.name, process.machine)
+        for other in process.world.up:
+            if other.name in self._members or not self._members:
+                self._check_results(process, other)
+
+    def _check_results(self, process: Process, waiting: Process) -> None:
+        """A snapshot of this state might be all that `waiting` ever hears of its writes."""
+        machine, indexes = process.machine, self._indexes
+        done = [each for each in waiting.node.writes._sent if each in indexes]
+        kept = machine.answers(waiting.name) if done else {}
+        for each in done:
+            index = indexes[each]
+            if index <= machine.last_applied and kept.get(each) != self._applied[index - 1][1]:
+                raise Violation(
+                    "results are kept",
+                    f"{waiting.name} waits for the result of entry {index}, which the state of"
+                    f" {process.name} at {machine.last_applied} does not have",
+                )
 
     def copied(self, name: str, machine: Machine) -> None:
         """The state has come from a snapshot, or goes into one."""

@@ -139,6 +139,7 @@ class Process:
         world, raft, exchange = self.world, self.node.core.raft, self.node.exchange
         take_update, send = raft.take_update, exchange.send
         self.node.applier.on_applied.insert(0, self._look_at_writes)
+        self.node.applier.on_skipped.insert(0, self._look_at_skipped_writes)
 
         def look(*, details: bool) -> Update:
             update = take_update(details=details)
@@ -171,6 +172,11 @@ class Process:
                 self.world.count("outcome found in the log")
             if entries[-1].term > writes._sent_term:
                 self.world.count("writes of an older term decided")
+
+    def _look_at_skipped_writes(self) -> None:
+        if sent := self.node.writes._sent:
+            is_done = sent.keys() & self.machine.answers(self.name)
+            self.world.count(f"waiting write {'in' if is_done else 'not in'} a snapshot")
 
     def _applied(self, entries: Sequence[Committed], results: Sequence[bytes]) -> None:
         with self.world.judging:

@@ -8,7 +8,7 @@ from tests.simulation import mutations
 from tests.simulation.mutations import Mutation
 
 pytestmark = pytest.mark.xdist_group("simulation")  # seeds without a bug are run once for all tests
-KNOWN = [bug for bug in mutations.every() if bug.name in mutations.known_seeds()]
+KNOWN = [bug for bug in mutations.every() if bug.story or bug.name in mutations.known_seeds()]
 """The others need too rare a coincidence; `make simulate MUTATIONS=1` looks for one."""
 
 

@@ -10,9 +10,10 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation import cli, mutations
+from tests.simulation import cli, mutations, stories
 from tests.simulation.campaign import known_run, one_line, run_seed
 from tests.simulation.plan import FAULTS, plan
+from tests.simulation.stage import play
 from tests.simulation.world import World
 
 pytestmark = pytest.mark.xdist_group("simulation")  # one process counts the faults of all seeds
@@ -41,6 +42,12 @@ def test_seeds(batch: int) -> None:
 def test_seeds_that_found_something(seed: int) -> None:
     result = run_seed(seed)
     assert not result.property, one_line(result)
+
+
+@pytest.mark.parametrize("name", stories.ALL)
+def test_stories(name: str) -> None:
+    result = play(stories.ALL[name]).run()
+    assert not result.property, f"{result.property}: {result.text}"
 
 
 def test_every_kind_of_fault_has_happened() -> None:

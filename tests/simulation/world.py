@@ -6,7 +6,7 @@ import logging
 import math
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from random import Random
@@ -92,6 +92,8 @@ class World:
         self.healed = False
         self.at_start: list[Callable[[], None]] = []
         """What a test wants to be done first."""
+        self.script: Callable[[], Awaitable[None]] = partial(trio.sleep, plan.duration)
+        """The faults stop when this returns."""
         self._failure: BaseException | None = None
         self.time: VirtualTime
 
@@ -204,7 +206,7 @@ class World:
         self.nemesis.start()
         if "membership" in plan.rates:
             self.operators.look_for_members()
-        await trio.sleep(plan.duration)
+        await self.script()
         self._heal()
         await trio.sleep(plan.settings.election_timeout[1])
         for client in self.clients:

@@ -35,9 +35,9 @@ def command(index: int, body: commands.Command) -> Entry:
 
 
 def test_the_tables_are_told_who_gave_a_command() -> None:
-    payload = encode_command(Command(bytes(8), 1000, "node1", b"body"))
+    payload = encode_command(Command(bytes(8), 1000, "node1", b"body", b"oldest"))
     told = committed(entry(5, EntryType.COMMAND, payload), features.CHECKS)
-    assert told == Committed(5, 1, 0, b"body", 1000, "node1", features.CHECKS)
+    assert told == Committed(5, 1, 0, b"body", 1000, "node1", features.CHECKS, bytes(8), b"oldest")
     assert committed(entry(5, EntryType.COMMAND, b"\xc1"), 0) == Committed(5, 1, 0, None)
 
 

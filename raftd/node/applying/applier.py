@@ -122,13 +122,14 @@ class Applier:
                 await self._in_thread(restoring.restore, self._machine, path, index)
             finally:
                 self.applied_index = self._machine.last_applied
+                # Now, because the next step may fail, and a second attempt would skip nothing.
+                if self.applied_index > before:
+                    for call in self.on_skipped:
+                        call()
             if self._machine.context:
                 await self._in_thread(self._core.disk.raise_format)
             self._target = max(self._target, self.applied_index)
         self._health.trust_state()
-        if self.applied_index > before:
-            for call in self.on_skipped:
-                call()
         self._answer_readers()
         self._raft.changed()
         self._work()

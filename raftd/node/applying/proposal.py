@@ -9,10 +9,12 @@ class Proposal(Promise[bytes]):
     """Fails with NoQuorum if the command was certainly not done, and with OutcomeUnknown if nobody
     can say. raftd.errors has the other errors."""
 
-    __slots__ = ("deadline", "payload")
+    __slots__ = ("bytes_before", "deadline", "id", "payload")
 
-    def __init__(self, payload: bytes, deadline: float) -> None:
-        """`deadline` in trio's seconds."""
+    def __init__(self, id_: bytes, payload: bytes, deadline: float, bytes_before: int) -> None:
+        """`deadline` is in trio's seconds. `bytes_before`: of all earlier proposals together."""
         super().__init__()
+        self.id = id_
         self.payload = payload
         self.deadline = deadline
+        self.bytes_before = bytes_before

@@ -175,7 +175,7 @@ class Leases:
     def _append(self, command: LeaseEnd | LeaseAge) -> int:
         """Append a command to this node's own log, and return its index. It is never forwarded:
         another leader knows other times. Raises Busy, NotLeader."""
-        _, payload = self._writes.encode(commands.encode(command), os.geteuid())
+        payload = self._writes.encode(commands.encode(command), os.geteuid())
         index, _ = self._core.raft.propose([payload])
         return index
 

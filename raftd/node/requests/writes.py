@@ -9,9 +9,10 @@ in which this happens. After that, the log decides what becomes of them:
 * This node applies an entry of a newer term, and has not applied the write. Terms never decrease
   along the log, so the write will never be applied. It goes back to the front of the queue.
 
-The outcome is unknown only if the client's time ends before that, or if a snapshot has replaced the
-entries that would have shown it. Writes in the queue wait until the log has decided about those of
-an older term, so commands enter the log in the order in which they were proposed here.
+A snapshot that replaces entries has the results of their commands (raftd.state_machine.answers). So
+the outcome is unknown only if the client's time ends before the log has decided. Writes in the
+queue wait until it has decided about those of an older term, so commands enter the log in the order
+in which they were proposed here.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ RETRY_INTERVAL = 0.05
 """Seconds until a leader that has not accepted a batch is asked again."""
 
 LATE = "no majority has answered in time"
-HIDDEN = "a snapshot from the leader replaced the part of the log that would show what was done"
+TOO_MUCH = "earlier writes still wait for a majority (uncommitted_bytes); try again a little later"
 
 Batch = dict[bytes, Proposal]
 """Writes by the id of their command, in their order."""
@@ -59,27 +60,27 @@ class Writes:
         self._raft = core.raft
         self._state = core.state
         self._scheduler = core.scheduler
+        self._machine = core.machine
         self._peers = peers
         self._entry_bytes = core.settings.entry_bytes
         self._forward_bytes = core.settings.raft.max_append_bytes
         """the limit for one message to the leader"""
-        self._queue_bytes = core.settings.raft.max_uncommitted_bytes
-        """the limit for commands that wait for a leader"""
+        self._waiting_bytes = core.settings.raft.max_uncommitted_bytes
+        """The limit for all writes since the oldest one that waits. It bounds the queue, and the
+        results that every node keeps for this one."""
+        self._proposed_bytes = 0
         self._patience = core.settings.raft.election_timeout[1]
         self._run = core.disk.identity.incarnation
         self._ids = count((self._run % 2**31) << 32)
         """They begin with a random number, so they are unique in the cluster."""
         self._batches = count(1)
         self._queue: Batch = {}
-        self._queued_bytes = 0
         self._pauses = False
         """Whether the leader has just refused a batch."""
         self._sent: Batch = {}
         """Writes that may be in the log."""
         self._sent_term = 0
         """The only term in which they can have entered it."""
-        self._is_hidden = False
-        """Whether a snapshot may contain some of them."""
         self._forwarded: _Forwarded | None = None
         """The message with them, if another node leads that term."""
         self._sweep = Sweep(core.scheduler, self._expire)
@@ -89,26 +90,27 @@ class Writes:
     def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
         """Have the command applied. May fail with TooLarge, Busy, NoQuorum, OutcomeUnknown,
         Refused."""
-        command_id, payload = self.encode(body, uid)
+        oldest = next(iter((self._sent or self._queue).values()), None)
+        id_ = next(self._ids).to_bytes(ID_BYTES, "big")
+        oldest_id = id_ if oldest is None else oldest.id
+        payload = encode_command(Command(id_, uid, self._state.name, body, oldest_id))
         size = len(payload)
         if size > self._entry_bytes:
             return Promise.failed(TooLarge(size, self._entry_bytes))
-        if self._queued_bytes > self._queue_bytes:
-            return Promise.failed(
-                Busy(f"{self._queued_bytes} bytes wait for the leader; try again a little later")
-            )
+        if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
+            return Promise.failed(Busy(TOO_MUCH))
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
             self._scheduler.soon(self._carry)
-        write = Proposal(payload, self._scheduler.now + timeout)
-        self._queue[command_id] = write
-        self._queued_bytes += size
+        write = Proposal(id_, payload, self._scheduler.now + timeout, self._proposed_bytes)
+        self._queue[id_] = write
+        self._proposed_bytes += size
         return write
 
-    def encode(self, body: bytes, uid: int) -> tuple[bytes, bytes]:
-        """Return the id of a new command, and the payload for its log entry."""
-        command_id = next(self._ids).to_bytes(ID_BYTES, "big")
-        return command_id, encode_command(Command(command_id, uid, self._state.name, body))
+    def encode(self, body: bytes, uid: int) -> bytes:
+        """Return the payload of a log entry for a command whose result nobody waits for."""
+        id_ = next(self._ids).to_bytes(ID_BYTES, "big")
+        return encode_command(Command(id_, uid, self._state.name, body))
 
     def leader_changed(self) -> None:
         """Continue, also after a pause."""
@@ -131,8 +133,6 @@ class Writes:
 
     def _expect(self, writes: Batch, term: int, forwarded: _Forwarded | None = None) -> None:
         """From now on these may be in the log."""
-        if not self._sent:
-            self._is_hidden = False
         self._sent |= writes
         self._sent_term = term
         self._forwarded = forwarded
@@ -140,9 +140,7 @@ class Writes:
     def _expire(self, now: float) -> bool:
         """End the writes whose time is over. Returns whether others still wait."""
         for each in [each for each, write in self._queue.items() if write.deadline <= now]:
-            write = self._queue.pop(each)
-            self._queued_bytes -= len(write.payload)
-            write.fail(NoQuorum(f"{self._why_queued}; nothing was done"))
+            self._queue.pop(each).fail(NoQuorum(f"{self._why_queued}; nothing was done"))
         late = [each for each, write in self._sent.items() if write.deadline <= now]
         for each in late:
             self._sent.pop(each).fail(OutcomeUnknown(LATE))
@@ -162,7 +160,6 @@ class Writes:
     def _append(self) -> None:
         writes = {each: write for each, write in self._queue.items() if not write.abandoned}
         self._queue.clear()
-        self._queued_bytes = 0
         try:
             _, term = self._raft.propose([write.payload for write in writes.values()])
         except algorithm.Busy as error:
@@ -192,7 +189,6 @@ class Writes:
             if batch and full:
                 break
             del self._queue[each]
-            self._queued_bytes -= len(write.payload)
             if not write.abandoned:
                 size += len(write.payload)
                 batch[each] = write
@@ -226,8 +222,7 @@ class Writes:
             self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
             self._put_back()
         else:
-            _fail_all(self._sent, error)
-            self._sent.clear()
+            self._fail_sent(error)
         self._scheduler.soon(self._carry)
 
     def _done(self, forwarded: _Forwarded, response: ForwardResponse) -> None:
@@ -251,27 +246,37 @@ class Writes:
             self._scheduler.soon(self._carry)
 
     def _skipped(self) -> None:
-        """A snapshot has replaced entries that were not applied here."""
-        last_term = self._state.snapshot.last_included_term
-        if self._sent and last_term >= self._sent_term:
-            self._is_hidden = True  # but the leader may still answer
-            if last_term > self._sent_term:
-                self._end_term()
+        """A snapshot has replaced entries that were not applied here. It has their results."""
+        if not self._sent:
+            return
+        try:
+            results = self._machine.answers(self._state.name)
+        except OSError as error:
+            self._fail_sent(OutcomeUnknown(f"this node cannot read its state, and ends: {error}"))
+            self._scheduler.fail(error)
+            return
+        for each in [each for each in self._sent if each in results]:
+            self._sent.pop(each).set(results[each])
+        # If the log no longer knows the term, a newer snapshot is about to be installed.
+        term = self._state.log.term(self._machine.last_applied)
+        if term is not None and term > self._sent_term:
+            self._end_term()
+        else:
+            self._scheduler.soon(self._carry)
 
     def _end_term(self) -> None:
         """No write that is left will be applied, because there are entries of a newer term."""
-        if self._is_hidden:
-            _fail_all(self._sent, OutcomeUnknown(HIDDEN))
-            self._sent.clear()
-        else:
-            self._put_back()
+        self._put_back()
         self._scheduler.soon(self._carry)
 
     def _put_back(self) -> None:
         """These writes were certainly not done. They come before those that wait already."""
         self._queue = self._sent | self._queue
-        self._queued_bytes += sum(len(write.payload) for write in self._sent.values())
         self._sent = {}
+
+    def _fail_sent(self, error: Exception) -> None:
+        sent, self._sent = self._sent, {}
+        _fail_all(sent, error)
 
 
 def _fail_all(writes: Batch, error: Exception) -> None:

@@ -29,11 +29,16 @@ class Done(msgspec.Struct, frozen=True):
 
 class Outcome(msgspec.Struct, frozen=True):
     """`failed`: the numbers of the comparisons that were false, from 0 on. `results`: one for each
-    operation of `then`, or, if a comparison was false, of `otherwise`."""
+    operation of `then`, or, if a comparison was false, of `otherwise`.
+
+    `results_lost` says why `results` is empty: the transaction has changed keys, but this node
+    cannot find out any more what it has read, for example because the history was trimmed.
+    """
 
     revision: int
     failed: tuple[int, ...]
     results: tuple[Done, ...]
+    results_lost: str | None = None
 
     @property
     def succeeded(self) -> bool:

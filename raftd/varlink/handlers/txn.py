@@ -110,12 +110,13 @@ def _operation(given: Operation, where: str) -> commands.Operation:
 
 
 def reply(outcome: Outcome) -> Reply:
-    return {
+    found = {
         "succeeded": outcome.succeeded,
         "revision": outcome.revision,
         "failed": outcome.failed,
         "results": [_done(each) for each in outcome.results],
     }
+    return {**found, "results_lost": outcome.results_lost} if outcome.results_lost else found
 
 
 def _done(done: Done) -> Reply:

@@ -1,0 +1,211 @@
+"""Situations that random faults bring about too seldom, step by step. `ALL` has them by name.
+
+raftd keeps its promises in each of them, and some simpler rule would not: see the mutations that
+name the story. `python -m tests.simulation --story NAME` shows one with its trace.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from raftd.errors import LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.scheduler.promise import Promise
+from raftd.state_machine.kv.commands import Put, decode_result, encode
+from raftd.wire.client_messages import KeepAliveResponse
+from tests.simulation.process import Process
+from tests.simulation.stage import TIMEOUT, Stage, Story
+from tests.simulation.violation import Violation
+
+ALL: dict[str, Story] = {}
+_ONCE = encode(Put(b"once", b""))
+
+
+def story(function: Story) -> Story:
+    ALL[function.__name__.replace("_", "-")] = function
+    return function
+
+
+# ---- leases
+
+
+@story
+async def sleeping_leader(stage: Stage) -> None:
+    """The next leader ends the lease. The old one wakes up, and gets a keep-alive."""
+    old = await stage.leader()
+    lease = await stage.grant(old)
+    await trio.sleep(2)
+    stage.suspend(old)
+    await stage.ended(lease)
+    stage.wake(old)
+    await stage.keep_alive(old, lease)
+
+
+@story
+async def lease_of_the_next_leader(stage: Stage) -> None:
+    """An old leader gets a keep-alive for a lease that it has never heard of."""
+    old = await stage.leader()
+    await trio.sleep(2)
+    stage.suspend(old)
+    lease = await stage.grant(await stage.leader(after=old))
+    stage.wake(old)
+    with suppress(NoQuorum):
+        answer = await old.ask(partial(old.node.leases.keep_alive, [lease], TIMEOUT))
+        for each in answer.gone:
+            stage.world.locks.lost(LeaseLost(each, f"{old.name} says that it is gone"))
+
+
+@story
+async def end_in_the_log(stage: Stage) -> None:
+    """A keep-alive comes when the end of its lease is in the log, but not committed."""
+    leader, lease = await _uncommitted_end(stage)
+    await stage.keep_alive(leader, lease)
+    stage.heal()
+    await stage.ended(lease)
+
+
+@story
+async def end_in_the_log_of_an_old_leader(stage: Stage) -> None:
+    """The next leader gets a keep-alive, and fails before it has committed anything. The old one
+    wins again, because its log is longer, and commits the end."""
+    old, lease = await _uncommitted_end(stage)
+    stage.cut_off(old)
+    new = await stage.leader(after=old)
+    await stage.keep_alive(new, lease)
+    stage.heal()
+    stage.cut_off(new)
+    await stage.ended(lease)
+
+
+async def _uncommitted_end(stage: Stage) -> tuple[Process, int]:
+    leader = await stage.leader()
+    lease = await stage.grant(leader)
+    await trio.sleep(14)
+    stage.lose_entries()
+    await stage.until(lambda: leader.state.log.last_index > leader.state.commit_index)
+    return leader, lease
+
+
+@story
+async def leader_comes_back(stage: Stage) -> None:
+    """Meanwhile another leader got the keep-alives, for longer than the lease lasts."""
+    first, second, holder = await stage.nodes()
+    session = await stage.session(holder)
+    await trio.sleep(2)
+    await stage.hand_over(second)
+    await trio.sleep(20)
+    stage.cut_off(holder)
+    await stage.hand_over(first)
+    await stage.ended(session.id)
+
+
+@story
+async def slow_answers(stage: Stage) -> None:
+    """The answers to the last keep-alives take longer than the leader's margin."""
+    _, holder, _ = await stage.nodes()
+    lease = await stage.grant(holder)
+    session = await stage.session(holder)
+    stage.delay(KeepAliveResponse, 4.0)
+    await stage.keep_alive(holder, lease)
+    await trio.sleep(1)
+    stage.world.network.cut |= {(holder.name, other) for other in stage.world.nodes}
+    await stage.ended(lease, session.id)
+
+
+@story
+async def late_resume(stage: Stage) -> None:
+    """A node is cut off, and restarted when the lease of its client is almost over."""
+    _, holder, _ = await stage.nodes()
+    session = await stage.session(holder)
+    await trio.sleep(1)
+    stage.cut_off(holder)
+    await trio.sleep(10)
+    with suppress(NoQuorum):
+        await stage.session(await stage.restart(holder), resume=session.id)
+    await stage.ended(session.id)
+
+
+@story
+async def fast_leader(stage: Stage) -> None:
+    """Its clock is 1 % fast. One of the leases is kept alive just before it looks at them."""
+    leader, holder, _ = await stage.nodes()
+    stage.world.nemesis.run_clock(leader.host, 1.01)
+    leases = [await stage.grant(holder, ttl=60) for _ in range(4)]
+    await trio.sleep(2)
+    for lease in leases:
+        await stage.keep_alive(holder, lease)
+        await trio.sleep(0.25)
+    await stage.ended(*leases)
+
+
+@story
+async def long_lease(stage: Stage) -> None:
+    """A leader writes down the age of a lease, answers a keep-alive, and fails."""
+    leader, holder, _ = await stage.nodes()
+    lease = await stage.grant(holder, ttl=70)
+    await trio.sleep(65)
+    await stage.keep_alive(holder, lease)
+    stage.cut_off(leader)
+    await stage.ended(lease)
+
+
+@story
+async def waiter_without_a_key(stage: Stage) -> None:
+    """The lease of the first who waits for a lock is revoked. Then the holder leaves."""
+    nodes = await stage.nodes()
+    sessions = []
+    for node in nodes:
+        sessions.append(await stage.session(node, lock=b"lock"))
+        await stage.until(lambda: sessions[-1].place)
+    holder, first, second = sessions
+    await stage.revoke(nodes[0], first.id)
+    await stage.revoke(nodes[0], holder.id)
+    await trio.sleep(1)
+    told = [each.id for each in (first, second) if each.place and each.place.before == 0]
+    if told != [second.id]:
+        raise Violation("one holder", f"the sessions {told} were told that they have the lock")
+
+
+# ---- writes
+
+
+@story
+async def write_in_a_snapshot(stage: Stage) -> None:
+    """A node forwards a write, and hears nothing more until another leader sends a snapshot."""
+    old, new, asked = await stage.nodes()
+    await trio.sleep(1)
+    stage.world.network.cut.add((old.name, asked.name))
+    write = _write(asked, _ONCE)
+    await trio.sleep(0.5)
+    stage.cut_off(asked)
+    await stage.hand_over(new)
+    await _answer_by_a_snapshot(stage, new, write)
+
+
+@story
+async def write_lost_with_a_log(stage: Stage) -> None:
+    """A write is only in the log of a leader that is cut off. A snapshot replaces that log."""
+    old = await stage.leader()
+    await trio.sleep(1)
+    stage.cut_off(old)
+    write = _write(old, _ONCE)
+    await _answer_by_a_snapshot(stage, await stage.leader(after=old), write)
+
+
+def _write(process: Process, body: bytes) -> Promise[bytes]:
+    return process.ask(partial(process.node.propose, body, uid=1, timeout=60))
+
+
+async def _answer_by_a_snapshot(stage: Stage, leader: Process, write: Promise[bytes]) -> None:
+    """No entry comes after the snapshot."""
+    while leader.state.log.base_index < 20:
+        await _write(leader, encode(Put(b"filler", bytes(1000))))
+    await leader.order(leader.node.take_snapshot)
+    stage.heal()
+    try:
+        result = await write
+    except OutcomeUnknown as error:
+        raise Violation("exactly once", f"a majority answers, but: {error}") from error
+    stage.world.outcomes.acknowledged(_ONCE, decode_result(result).revision, result)
