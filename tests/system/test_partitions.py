@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Generator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 
+from raftd.client import Client
 from tests.history import Recorder
 from tests.system.client import CallError, NoAnswer
 from tests.system.cluster import CALM, Cluster
@@ -125,3 +127,30 @@ def test_cut_between_two_followers_disturbs_nobody() -> None:
         assert status["term"] == term
         network.heal()
         cluster.wait_until_converged()
+
+
+def test_a_write_is_answered_although_its_node_catches_up_by_a_snapshot() -> None:
+    """The entry waits in the sockets of paused followers, and then their leader is cut off."""
+    limits = {
+        "segment_bytes": 2 << 20,
+        "snapshot_log_bytes": 4 << 20,
+        "log_memory_bytes": 2 << 20,
+        "log_tail_bytes": 0,
+    }
+    with partitionable_cluster(**CALM, limits=limits) as (cluster, network):
+        old = cluster.wait_for_leader()
+        others = cluster.others(old)
+        with Client(old.socket, timeout=120) as client, ThreadPoolExecutor() as thread:
+            for node in others:
+                node.pause()
+            put = thread.submit(client.put, "once", "1")
+            wait_until(lambda: old.wait_until_up()["role"] != "leader", f"{old.name} gives up")
+            network.isolate(old.name)
+            for node in others:
+                node.resume()
+            with Client(cluster.wait_for_leader(others).socket, timeout=60) as writer:
+                for _ in range(100):
+                    writer.put("filler", bytes(200_000))
+            network.heal()
+            assert [put.result().revision] == [each.revision for each in client.history("once")]
+        assert "installs the snapshot" in old.log
