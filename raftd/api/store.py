@@ -203,6 +203,8 @@ class _Reading(msgspec.Struct, frozen=True):
 
 def _result(applied: bytes) -> Changed | Decided:
     result: commands.Result = commands.decode_result(applied)
+    if type(result) is Changed:  # the usual case, for which `match` takes much longer
+        return result
     match result:
         case commands.Invalid(reason):
             raise errors.Invalid(reason)

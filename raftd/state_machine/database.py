@@ -314,6 +314,8 @@ def _tune(connection: sqlite3.Connection, durable: bool) -> None:
         _pragma(connection, "wal_autocheckpoint = 0")
     # A snapshot that takes long lets the write-ahead log grow; give the room back afterwards.
     _pragma(connection, f"journal_size_limit = {_WAL_LIMIT}")
+    # Debian's SQLite would write zeros over all free pages, and so each large value twice.
+    _pragma(connection, "secure_delete = FAST")
     connection.execute(f"PRAGMA cache_size = {-_CACHE_KIB}")
 
 

@@ -20,6 +20,7 @@ from raftd.wire import record
 log = logging.getLogger("raftd.node")
 
 BATCH_BYTES = 1 << 20
+_COMMAND = EntryType.COMMAND
 _ID_START = record.HEADER_SIZE + 3
 ID_IN_RECORD = slice(_ID_START, _ID_START + ID_BYTES)
 """Where the record of a COMMAND entry has the command's id. Before it, msgpack has one byte for the
@@ -31,7 +32,7 @@ Read = Callable[[int, int, int], list[Entry]]
 def committed(entry: Entry, feature_level: int) -> Committed:
     """The entry as a state machine sees it."""
     index, term, time_ms = entry.index, entry.term, record.time_ms(entry)
-    if entry.type is EntryType.COMMAND:
+    if entry.type is _COMMAND:
         try:
             command = decode_command(entry.record[record.HEADER_SIZE :])
         except msgspec.DecodeError:

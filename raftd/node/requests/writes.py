@@ -69,6 +69,9 @@ class Writes:
         """The limit for all writes since the oldest one that waits. It bounds the queue, and the
         results that every node keeps for this one."""
         self._proposed_bytes = 0
+        self._oldest: Proposal | None = None
+        """The oldest write that waited at the last look. To find it, Python has to pass all that
+        were removed before it."""
         self._patience = core.settings.raft.election_timeout[1]
         self._run = core.disk.identity.incarnation
         self._ids = count((self._run % 2**31) << 32)
@@ -90,7 +93,9 @@ class Writes:
     def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
         """Have the command applied. May fail with TooLarge, Busy, NoQuorum, OutcomeUnknown,
         Refused."""
-        oldest = next(iter((self._sent or self._queue).values()), None)
+        oldest = self._oldest
+        if oldest is None or oldest.is_done or oldest.abandoned:
+            oldest = self._oldest = next(iter((self._sent or self._queue).values()), None)
         id_ = next(self._ids).to_bytes(ID_BYTES, "big")
         oldest_id = id_ if oldest is None else oldest.id
         payload = encode_command(Command(id_, uid, self._state.name, body, oldest_id))

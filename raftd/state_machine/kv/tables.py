@@ -106,12 +106,12 @@ class KeyValueTables:
             return Invalid("this is not a command of the key-value store")
         try:
             match command:
-                case Put() | Delete() if not 0 < len(command.key) <= MAX_KEY_BYTES:
-                    return Invalid(KEY_PROBLEM)
-                case Put():
+                case Put() if 0 < len(command.key) <= MAX_KEY_BYTES:
                     done = self._changes.put(cursor, entry, 0, command)
-                case Delete():
+                case Delete() if 0 < len(command.key) <= MAX_KEY_BYTES:
                     done = self._changes.delete(cursor, entry, 0, command)
+                case Put() | Delete():
+                    return Invalid(KEY_PROBLEM)
                 case Trim():
                     done = self._changes.trim(cursor, min(command.revision, entry.index))
                 case Txn():
