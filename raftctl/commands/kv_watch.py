@@ -52,20 +52,23 @@ def watch(
     """Show how KEY changes, until Ctrl-C.
 
     A KEY that ends with / means all keys under it. Each change is shown once and in order, also if
-    the daemon is restarted in the meantime. If history that is still needed has been deleted, the
-    keys that exist now are shown again, as "current".
+    the daemon is restarted in the meantime. If history that is still needed has been deleted, a
+    line says "trimmed", and the keys that exist now follow as "current". Any other key is gone.
 
     With COMMAND, nothing is shown. COMMAND runs for each key that has changed, one after the other,
     with the new value on its standard input, and with RAFTD_KEY, RAFTD_REVISION and RAFTD_CHANGE
-    (new, changed, deleted or current) in its environment. If it fails, the watch ends with its
-    status.
+    (new, changed, deleted or current) in its environment. If the history was trimmed and no key is
+    left, it runs once with "trimmed". If it fails, the watch ends with its status.
     """
     name = encoding.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
     client = Client(discovery.find(session.node, session.socket), timeout=session.seconds)
     try:
         for change in client.watch(name, prefix=prefix or name.endswith(b"/"), after=after):
-            for event in change.events:
+            events = change.events
+            if change.resync:
+                events = _after_trimming(name, change, for_command=bool(command))
+            for event in events:
                 if command:
                     _run(command, change, event)
                 elif session.json:
@@ -80,13 +83,25 @@ def watch(
         raise Failure(str(error)) from error
 
 
+def _after_trimming(key: bytes, change: Change, *, for_command: bool) -> tuple[Event, ...]:
+    """Say that changes are missing, and return the events with one before them that marks the gap.
+    A command would take that for an empty value, so it gets it only if no key exists."""
+    click.echo(
+        f"raftctl: the history was trimmed, so changes up to revision {change.revision} may be"
+        " missing; going on with the keys that exist now",
+        err=True,
+    )
+    gap = Event(change.revision, key.decode("utf-8", "surrogateescape"), None, 0, 0)
+    return change.events if for_command and change.events else (gap, *change.events)
+
+
 def _bytes(event: Event) -> bytes:
     return event.key.encode("utf-8", "surrogateescape")
 
 
 def _change(change: Change, event: Event) -> str:
     if change.resync:
-        return "current"
+        return "trimmed" if event.value is None else "current"
     if event.value is None:
         return "deleted"
     return "new" if event.version == 1 else "changed"

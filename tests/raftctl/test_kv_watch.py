@@ -16,6 +16,7 @@ import pytest
 
 from raftd.client.sync import Client
 from tests.system.cluster import Cluster
+from tests.system.test_disaster import digest, raftd
 
 pytestmark = pytest.mark.system
 
@@ -83,6 +84,25 @@ def test_a_command_runs_for_each_change_and_its_failure_ends_the_watch(socket: P
     with watching(socket, "app/mode", "--from", first, "--", "sh", "-c", script) as run:
         assert lines(run, 2) == [f"{first} new 4", f"{second} changed 1"]
         assert run.wait(20) == 1
+
+
+def test_no_change_is_missed_in_silence(capfd: pytest.CaptureFixture[str]) -> None:
+    """After `raftd recover`, all old positions count as trimmed."""
+    with Cluster(1).start() as cluster:
+        node = cluster.wait_for_leader()
+        first, *_ = write(node.socket)
+        node.stop()
+        raftd("recover", node.data, "--yes", digest(raftd("recover", node.data, status=64)))
+        cluster.start()
+        with watching(node.socket, "app/", "--from", first) as run:
+            assert lines(run, 1)[0].endswith("  trimmed  app/")
+        assert "raftctl: the history was trimmed" in capfd.readouterr().err
+        with watching(node.socket, "other", "--from", first, "-o", "json") as run:
+            assert [json.loads(line)["change"] for line in lines(run, 2)] == ["trimmed", "current"]
+        command = "--from", first, "--", "printenv", "RAFTD_CHANGE"
+        for key, change in (("app/mode", "trimmed"), ("other", "current")):
+            with watching(node.socket, key, *command) as run:
+                assert lines(run, 1) == [change]
 
 
 def test_a_command_that_does_not_exist_ends_the_watch(socket: Path) -> None:
