@@ -15,7 +15,7 @@ from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.text import clean, readable
-from raftd.client import errors
+from raftd.client import calls, errors
 from raftd.client.sync import Client
 from raftd.client.values import Change, Event
 from raftd.errors import CallFailed
@@ -91,7 +91,7 @@ def _after_trimming(key: bytes, change: Change, *, for_command: bool) -> tuple[E
         " missing; going on with the keys that exist now",
         err=True,
     )
-    gap = Event(change.revision, key.decode("utf-8", "surrogateescape"), None, 0, 0)
+    gap = Event(change.revision, calls.text(key), None, 0, 0)
     return change.events if for_command and change.events else (gap, *change.events)
 
 

@@ -192,7 +192,7 @@ class Outcome:
     `otherwise`. `failed` has the numbers of the comparisons that were false, from 0.
 
     `results` has one for each operation. Very rarely it is empty, and `results_lost` says why: the
-    transaction has changed keys, but the node cannot find out any more what it has read.
+    transaction has changed keys, but the node no longer has the values that were read.
     """
 
     succeeded: bool

@@ -36,7 +36,7 @@ _decode = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
 
 
 def keep(cursor: sqlite3.Cursor, batch: Sequence[Committed], results: Sequence[bytes]) -> None:
-    """Store the results of a batch of entries, and delete those that nobody needs any more."""
+    """Store the results of a batch of entries, and delete those that no client waits for."""
     new: defaultdict[str, dict[bytes, bytes]] = defaultdict(dict)
     newest: dict[str, Committed] = {}
     for entry, result in zip(batch, results, strict=True):

@@ -56,7 +56,7 @@ PLAN = Plan(
 
 
 def play(story: Story, seed: int = 0) -> World:
-    """Return a world whose `run` plays the story. The seed decides only who leads, and details."""
+    """Return a world whose `run` plays the story. The seed chooses the leader and the delays."""
     world = World(msgspec.structs.replace(PLAN, seed=seed))
     world.script = partial(story, Stage(world))
     return world
@@ -117,12 +117,12 @@ class Stage:
         pairs = {(process.name, other) for other in self.world.nodes}
         self.world.network.cut = pairs | {(other, one) for one, other in pairs}
 
-    def delay(self, kind: type, seconds: float = math.inf) -> None:
+    def delay(self, kind: type, seconds: float) -> None:
         """Messages of this kind take so much longer, and all others do not."""
         self.world.network.detour = lambda message: seconds if isinstance(message, kind) else 0.0
 
     def lose_entries(self) -> None:
-        """Nothing is committed any more, but heartbeats and votes arrive."""
+        """Drop all messages with log entries. Heartbeats and votes still arrive."""
         self.world.network.detour = lambda message: (
             math.inf if isinstance(message, AppendEntriesRequest) and message.entries else 0.0
         )

@@ -70,8 +70,8 @@ class Writes:
         results that every node keeps for this one."""
         self._proposed_bytes = 0
         self._oldest: Proposal | None = None
-        """The oldest write that waited at the last look. To find it, Python has to pass all that
-        were removed before it."""
+        """The oldest write that waits. It is cached, because to find the first item of a dict is
+        slow after many were removed."""
         self._patience = core.settings.raft.election_timeout[1]
         self._run = core.disk.identity.incarnation
         self._ids = count((self._run % 2**31) << 32)

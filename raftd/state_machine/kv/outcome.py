@@ -32,7 +32,7 @@ class Outcome(msgspec.Struct, frozen=True):
     operation of `then`, or, if a comparison was false, of `otherwise`.
 
     `results_lost` says why `results` is empty: the transaction has changed keys, but this node
-    cannot find out any more what it has read, for example because the history was trimmed.
+    no longer has the values that were read, for example because the history was trimmed.
     """
 
     revision: int
