@@ -21,10 +21,10 @@ from tests.varlink.handler_calls import ROOT, A, B, C, Socket, invalid, refused
 
 async def test_put_get_delete(socket: Socket, node: FakeNode) -> None:
     assert await socket.call("KV.Put", key=A, value=B) == {"revision": 1, "existed": False}
-    item = {"key": A, "value": B, "created": 1, "modified": 1, "version": 1}
+    item = {"key": A, "value": B, "created": 1, "modified": 1, "version": 1, "revision": 1}
     assert await socket.call("KV.Get", key=A) == {"item": item}
-    assert await socket.call("KV.Delete", key=A) == {"revision": 2, "deleted": 1}
-    assert await socket.call("KV.Delete", key=A) == {"revision": 3, "deleted": 0}
+    assert await socket.call("KV.Delete", key=A) == {"revision": 2, "deleted": 1, "existed": True}
+    assert await socket.call("KV.Delete", key=A) == {"revision": 3, "deleted": 0, "existed": False}
     assert await refused(socket, "KV.Get", key=A) == ("KV.NotFound", {"key": A})
     assert [proposal.command for proposal in node.proposals] == [
         commands.Put(b"a", b"b"),
@@ -84,7 +84,7 @@ async def test_delete_with_a_prefix(socket: Socket, node: FakeNode) -> None:
     for key in (A, B):
         await socket.call("KV.Put", key=key, value=C)
     reply = await socket.call("KV.Delete", ROOT, key="", prefix=True)
-    assert reply == {"revision": 3, "deleted": 2}
+    assert reply == {"revision": 3, "deleted": 2, "existed": True}
     assert node.items == {}
 
 
@@ -147,7 +147,15 @@ async def test_a_transaction(socket: Socket, node: FakeNode) -> None:
     )
     await grant(node, 5)
     reply = await socket.call("KV.Txn", then=then)
-    item = {"key": A, "value": B, "created": 3, "modified": 3, "version": 1, "lease": 5}
+    item = {
+        "key": A,
+        "value": B,
+        "created": 3,
+        "modified": 3,
+        "version": 1,
+        "revision": 3,
+        "lease": 5,
+    }
     assert reply["results"] == [nothing, nothing | {"items": [item]}]
 
 
@@ -223,3 +231,24 @@ async def test_timeouts_are_bounded(
     assert node.timeouts == [seconds, seconds if timeout_ms else 1.0]
     for wrong in (0, -1):
         assert await refused(socket, "KV.Get", key=A, timeout_ms=wrong) == invalid("timeout_ms")
+
+
+async def test_compare_and_set(socket, node):
+    method = "KV.CompareAndSet"
+    missing = "KV.CompareFailed", {"revision": 0, "value": None}
+    assert await refused(socket, method, key=A, expected_value="", value=B) == missing
+    assert await socket.call(method, key=A, absent=True, value="") == {
+        "revision": 2,
+        "existed": False,
+    }
+    other = "KV.CompareFailed", {"revision": 2, "value": ""}
+    for wrong in {"absent": True}, {"expected_revision": 0}, {"expected_value": B}:
+        assert await refused(socket, method, key=A, value=C, **wrong) == other
+    assert (await socket.call(method, key=A, expected_value="", value=B))["existed"]
+    assert node.items[b"a"].value == b"b"
+    assert await socket.call(method, key=A, expected_revision=6) == {"revision": 7, "existed": True}
+    assert not (await socket.call(method, key=A, expected_revision=0))["existed"]
+    assert node.items == {}
+    for wrong in {}, {"absent": False}, {"expected_revision": -1}:
+        assert await refused(socket, method, key=A, **wrong) == invalid("expected_revision")
+    assert await refused(socket, method, key=A, expected_value=B, absent=True) == invalid("absent")

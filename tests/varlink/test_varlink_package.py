@@ -67,7 +67,14 @@ def test_key_values(kv: Any) -> None:
     key, value = b64(b"\x00\xff"), b64(bytes(range(256)))
     assert kv.Put(key, value) == {"revision": 1, "existed": False}
     assert kv.Get(key) == {
-        "item": {"key": key, "value": value, "created": 1, "modified": 1, "version": 1}
+        "item": {
+            "key": key,
+            "value": value,
+            "created": 1,
+            "modified": 1,
+            "version": 1,
+            "revision": 1,
+        }
     }
     assert kv.Txn([{"key": key, "modified": 1}], [{"put": key, "value": b64(b"new")}])["succeeded"]
     assert kv.Range(limit=5)["items"][0]["value"] == b64(b"new")

@@ -13,6 +13,7 @@ from raftd.state_machine.kv.commands import MAX_RANGE, Changed, DeletePrefix, Tx
 from raftd.state_machine.kv.outcome import Outcome
 from raftd.state_machine.kv.queries import Event, Events, Item, Items
 from raftd.varlink import message
+from raftd.varlink.handlers import compare_and_set
 from raftd.varlink.handlers import txn as transactions
 from raftd.varlink.handlers.call import (
     DEFAULT_TIMEOUT_MS,
@@ -48,6 +49,21 @@ class KV:
             return Later(self._store.delete(key, uid=call.uid, timeout=timeout), _deleted)
         txn = Txn((), (DeletePrefix(key),))
         return Later(self._store.txn(txn, uid=call.uid, timeout=timeout), _all_deleted)
+
+    def compare_and_set(
+        self,
+        call: Call,
+        key: bytes,
+        expected_revision: int | None,
+        expected_value: bytes | None,
+        absent: bool | None,
+        value: bytes | None,
+        timeout_ms: int | None,
+    ) -> Later[Outcome]:
+        txn = compare_and_set.to_txn(key, expected_revision, expected_value, absent, value)
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        answer = self._store.txn(txn, uid=call.uid, timeout=timeout)
+        return Later(answer, partial(compare_and_set.reply, txn))
 
     def txn(
         self,
@@ -146,11 +162,12 @@ def _changed(changed: Changed) -> Reply:
 
 
 def _deleted(changed: Changed) -> Reply:
-    return {"revision": changed.revision, "deleted": int(changed.existed)}
+    return {**_changed(changed), "deleted": int(changed.existed)}
 
 
 def _all_deleted(outcome: Outcome) -> Reply:
-    return {"revision": outcome.revision, "deleted": outcome.results[0].deleted}
+    deleted = outcome.results[0].deleted
+    return {"revision": outcome.revision, "existed": deleted > 0, "deleted": deleted}
 
 
 def _found(key: str, item: Item | None) -> Reply:

@@ -135,5 +135,6 @@ def item(found: Item) -> Reply:
         "created": found.created,
         "modified": found.modified,
         "version": found.version,
+        "revision": found.modified,
     }
     return reply if not found.lease else {**reply, "lease": found.lease}

@@ -1,0 +1,40 @@
+"""io.raftd.KV.CompareAndSet as a transaction: `to_txn` makes it, and `reply` the answer."""
+
+from __future__ import annotations
+
+from raftd.state_machine.kv.commands import Compare, Delete, Get, Put, Txn
+from raftd.state_machine.kv.outcome import Outcome
+from raftd.varlink.handlers.call import Reply, invalid
+from raftd.varlink.protocol import KV, CallError
+
+
+def to_txn(
+    key: bytes,
+    expected_revision: int | None,
+    expected_value: bytes | None,
+    absent: bool | None,
+    value: bytes | None,
+) -> Txn:
+    """Raises CallError unless exactly one thing is expected."""
+    given: dict[str, Compare] = {}
+    if expected_revision is not None:
+        given["expected_revision"] = Compare(key, "modified", "=", expected_revision)
+    if expected_value is not None:
+        given["expected_value"] = Compare(key, "value", "=", expected_value)
+    if absent:
+        given["absent"] = Compare(key, "modified", "=", 0)
+    if len(given) > 1:
+        raise invalid(list(given)[1])
+    if not given or (expected_revision or 0) < 0:
+        raise invalid("expected_revision")
+    change = Delete(key) if value is None else Put(key, value)
+    return Txn(tuple(given.values()), (change,), (Get(key),))
+
+
+def reply(txn: Txn, outcome: Outcome) -> Reply:
+    """Raises CallError (CompareFailed)."""
+    if outcome.succeeded:
+        return {"revision": outcome.revision, "existed": txn.compare[0].operand != 0}
+    items = outcome.results[0].items
+    revision, value = (items[0].modified, items[0].value) if items else (0, None)
+    raise CallError(f"{KV}.CompareFailed", {"revision": revision, "value": value})
