@@ -14,6 +14,7 @@ import click
 
 from raftctl.exit_codes import ExitCode
 from raftctl.session import DEFAULT_TIMEOUT, Session
+from raftd import quantities
 from raftd.client import discovery
 
 if TYPE_CHECKING:
@@ -25,11 +26,11 @@ pass_session = click.make_pass_decorator(Session, ensure=True)
 
 def _seconds(text: str) -> float:
     try:
-        seconds = float(text)
+        seconds = float(text)  # also 1e-3
     except ValueError:
-        seconds = 0.0
+        seconds = quantities.duration_s(text)  # click reports its ValueError
     if not 0.001 <= seconds <= 86400:  # written so that it also refuses NaN
-        raise click.BadParameter(f"{text!r} is not a number of seconds from 0.001 to 86400.")
+        raise click.BadParameter(f"{text!r} is not a duration from 1ms to 1d.")
     return seconds
 
 
@@ -66,7 +67,7 @@ def _global_options() -> list[click.Option]:
         ),
         click.Option(
             ["-o", "--output"],
-            type=click.Choice(["table", "json"]),
+            type=click.Choice(["table", "json"], case_sensitive=False),
             help="A table for people (default), or JSON in lines.",
             callback=_keep,
             expose_value=False,
@@ -74,8 +75,8 @@ def _global_options() -> list[click.Option]:
         click.Option(
             ["--timeout"],
             type=_seconds,
-            metavar="SECONDS",
-            help=f"Give up after this long ({DEFAULT_TIMEOUT:g}).",
+            metavar="TIME",
+            help=f"Give up after this long ({DEFAULT_TIMEOUT:g}s).",
             callback=_keep,
             expose_value=False,
         ),

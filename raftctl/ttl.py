@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import re
+import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -14,6 +14,7 @@ from raftctl import units
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.session import Session
+from raftd import quantities
 from raftd.client.protocol import LEASES
 
 if TYPE_CHECKING:
@@ -23,18 +24,20 @@ _UNITS = {"s": 1, "min": 60, "m": 60, "h": 3600, "d": 86_400}
 _MOST = 3650 * _UNITS["d"]
 
 
-def seconds(text: str) -> int:
-    """Raises click.BadParameter."""
-    match = re.fullmatch(r"([0-9]{1,9})([a-z]+)", text)
-    found = int(match[1]) * _UNITS.get(match[2], 0) if match else 0
-    if not 1 <= found <= _MOST:
-        raise click.BadParameter(f"{text!r} is not a time from 1s to 3650d, such as 30s or 5min.")
+def seconds(text: str, least: int = 1) -> int:
+    """A duration, rounded up to whole seconds. Raises click.BadParameter."""
+    try:
+        found = math.ceil(quantities.duration_s(text))
+    except ValueError as error:
+        raise click.BadParameter(f"{error}.") from None
+    if not least <= found <= _MOST:
+        raise click.BadParameter(f"{text!r} is not a duration from {least}s to 3650d.")
     return found
 
 
 def seconds_or_0(text: str) -> int:
     """Raises click.BadParameter."""
-    return 0 if text in {"0", "0s"} else seconds(text)
+    return seconds(text, least=0)
 
 
 def text(seconds: int) -> str:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from raftd import quantities
 from raftd.config.join import Join
 from raftd.config.join import parse as parse_join
 from raftd.journal import levels
@@ -46,6 +47,38 @@ def _integer(low: int, high: int) -> Callable[[object], int]:
         return value
 
     return check
+
+
+def _quantity(
+    low: int, high: int, read: Callable[[str], float], unit: str
+) -> Callable[[object], int]:
+    """An integer, or a string that `read` turns into a number of `unit`."""
+
+    def check(value: object) -> int:
+        if not isinstance(value, str):
+            return _integer(low, high)(value)
+        try:
+            number = round(read(value), 6)
+        except ValueError as error:
+            raise Wrong(str(error)) from None
+        if not low <= number <= high:
+            raise Wrong(f"{show(value)} is out of range; write {low} to {high} {unit}")
+        if number != int(number):
+            raise Wrong(f"{show(value)} is {number:g} {unit}; write a whole number of them")
+        return int(number)
+
+    return check
+
+
+def _size(low: int, high: int) -> Callable[[object], int]:
+    return _quantity(low, high, quantities.size_bytes, "bytes")
+
+
+def _duration(low: int, high: int, unit: str = "ms") -> Callable[[object], int]:
+    def read(text: str) -> float:
+        return quantities.duration_s(text, unit) / quantities.duration_s("1", unit)
+
+    return _quantity(low, high, read, unit)
 
 
 def _text(value: object) -> str:
@@ -139,7 +172,7 @@ def dialable_url(value: object) -> str:
 def _range(value: object) -> tuple[int, int]:
     if not isinstance(value, list) or len(value) != 2:
         raise Wrong(f"{show(value)} is not a range; write two integers, as in [1000, 2000]")
-    low, high = (_integer(10, 600_000)(end) for end in value)
+    low, high = (_duration(10, 600_000)(end) for end in value)
     if low >= high:
         raise Wrong(f"[{low}, {high}] is not a range; write the smaller number first")
     return low, high
@@ -154,8 +187,8 @@ SETTINGS: dict[str, Check] = {
     "join": _join,
     "priority": _integer(0, 100),
     "election_timeout_ms": _range,
-    "heartbeat_interval_ms": _integer(1, 60_000),
-    "check_interval_ms": _integer(100, 86_400_000),
+    "heartbeat_interval_ms": _duration(1, 60_000),
+    "check_interval_ms": _duration(100, 86_400_000),
     "log": _log,
     "socket": socket_path,
     "socket_group": _group,
@@ -168,15 +201,15 @@ TLS: dict[str, Check] = {
     "key_file": _path,
 }
 LIMITS: dict[str, Check] = {
-    "entry_bytes": _integer(1 * KiB, 32 * MiB),
-    "append_bytes": _integer(16 * KiB, 32 * MiB),
+    "entry_bytes": _size(1 * KiB, 32 * MiB),
+    "append_bytes": _size(16 * KiB, 32 * MiB),
     "in_flight": _integer(1, 64),
-    "uncommitted_bytes": _integer(64 * KiB, 4 * GiB),
-    "log_memory_bytes": _integer(64 * KiB, 16 * GiB),
-    "segment_bytes": _integer(64 * KiB, 1 * GiB),
-    "snapshot_log_bytes": _integer(64 * KiB, 1024 * GiB),
-    "log_tail_bytes": _integer(0, 1024 * GiB),
-    "history_bytes": _integer(1 * MiB, 1024 * GiB),
-    "history_days": _integer(1, 36_500),
+    "uncommitted_bytes": _size(64 * KiB, 4 * GiB),
+    "log_memory_bytes": _size(64 * KiB, 16 * GiB),
+    "segment_bytes": _size(64 * KiB, 1 * GiB),
+    "snapshot_log_bytes": _size(64 * KiB, 1024 * GiB),
+    "log_tail_bytes": _size(0, 1024 * GiB),
+    "history_bytes": _size(1 * MiB, 1024 * GiB),
+    "history_days": _duration(1, 36_500, "days"),
     "connections": _integer(1, 65_536),
 }

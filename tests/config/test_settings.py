@@ -98,7 +98,7 @@ def test_an_invalid_setting_is_reported_in_one_sentence(
         ("in_flight = 0", "limits.in_flight: 0 is out of range; write a number from 1 to 64"),
         ("in_flight = true", "limits.in_flight: true is not an integer"),
         ("in_flight = 2.0", "limits.in_flight: 2.0 is not an integer"),
-        ('entry_bytes = "1 MiB"', "limits.entry_bytes: '1 MiB' is not an integer; write one from"),
+        ('entry_bytes = "1 MoB"', "limits.entry_bytes: '1 MoB' is not a size; write one"),
         ("entry_bytes = 1_000_000_000", "limits.entry_bytes: 1000000000 is out of range"),
         ("segment_bytes = 1_052_671", "limits.segment_bytes: 1052671 is too small for entry_bytes"),
         ("uncommitted_bytes = 1_000_000", "limits.uncommitted_bytes: 1000000 is too small for"),

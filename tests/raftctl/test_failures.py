@@ -332,7 +332,7 @@ def test_raftctl_debug_shows_the_traceback(
 def test_an_invalid_timeout_is_a_usage_error(raftctl: Raftctl, seconds: str) -> None:
     result = raftctl("--timeout", seconds, "status")
     assert result.code == 2
-    assert f"{seconds!r} is not a number of seconds from 0.001 to 86400." in result.err
+    assert f"{seconds!r} is not a duration" in result.err
 
 
 @pytest.mark.parametrize("words", [(), ("kv",), ("log",), ("-o", "json")])

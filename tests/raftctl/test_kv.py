@@ -330,11 +330,11 @@ def test_units_of_time(daemon: FakeDaemon, raftctl: Raftctl, text: str, ttl: int
     assert daemon.asked("Grant")[0]["ttl_ms"] == ttl * 1000
 
 
-@pytest.mark.parametrize("text", ["", "30", "0s", "-1s", "1.5h", "1w", "3651d", "9" * 20 + "s"])
+@pytest.mark.parametrize("text", ["", "0", "0s", "-1s", "1,5h", "1x", "3651d", "9" * 20 + "s"])
 def test_no_such_time(daemon: FakeDaemon, raftctl: Raftctl, text: str) -> None:
     result = raftctl("kv", "put", "--ttl", text, "k", "v")
     assert (result.code, daemon.calls) == (2, [])
-    assert "is not a time from 1s to 3650d, such as 30s or 5min." in result.err
+    assert f"{text!r} is not a duration" in result.err
 
 
 def test_a_lease_without_a_key_is_revoked(daemon: FakeDaemon, raftctl: Raftctl) -> None:

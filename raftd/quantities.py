@@ -1,0 +1,77 @@
+"""`duration_s` and `size_bytes`: read durations and sizes as people type them.
+
+Command lines and configuration files share them. The caller checks the range.
+"""
+
+from __future__ import annotations
+
+import re
+
+_NUMBER = r"\+?(?=\.?[0-9])([0-9]{0,20})(?:\.([0-9]{1,20}))?"
+_SECOND_US = 1_000_000
+_DAY_US = 86_400 * _SECOND_US
+_YEAR_US = 365 * _DAY_US + _DAY_US // 4
+_TIMES_US = {
+    name: length
+    for names, length in (
+        ("us usec \u00b5s \u03bcs", 1),
+        ("ms msec", 1000),
+        ("s sec secs second seconds", _SECOND_US),
+        ("m min mins minute minutes", 60 * _SECOND_US),
+        ("h hr hrs hour hours", 3600 * _SECOND_US),
+        ("d day days", _DAY_US),
+        ("w week weeks", 7 * _DAY_US),
+        ("month months", _YEAR_US // 12),
+        ("y year years", _YEAR_US),
+    )
+    for name in names.split()
+}
+_SIZES = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
+    letter + ending: base**power
+    for power, letter in enumerate("kmgt", 1)
+    for ending, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))
+}
+
+
+def duration_s(text: str, unit: str = "s") -> float:
+    """The seconds of a time span as in systemd.time(7): "90", "1.5h", "1h 30min", "2hours".
+
+    A number without a unit has `unit`. Letter case does not matter, except that M is months.
+    Raises ValueError with a sentence.
+    """
+    rest = text.strip()
+    total_us = 0
+    while part := re.match(rf"{_NUMBER}\s*([^\W\d_]+|$)\s*", rest):
+        name = part[3] or unit
+        if name == "M" and any(char in "HDS" for char in text):
+            raise ValueError(f"M in {_quoted(text)} would mean months; write min or months")
+        length_us = _TIMES_US.get("month" if name == "M" else name.lower())
+        if length_us is None:
+            break
+        total_us += _scaled(part, length_us)
+        rest = rest[part.end() :]
+        if not rest:
+            return total_us / _SECOND_US
+    raise ValueError(f"{_quoted(text)} is not a duration; write one such as 90s, 1.5h or 1h30min")
+
+
+def size_bytes(text: str) -> int:
+    """The bytes of "4096", "64MiB" or "1.5 G", in any letter case.
+
+    M and MiB are powers of 1024, as in systemd; MB is a power of 1000. Raises ValueError with a
+    sentence.
+    """
+    match = re.fullmatch(rf"{_NUMBER}\s*([a-z]*)", text.strip().lower())
+    if match is None or match[3] not in _SIZES or (match[2] and _SIZES[match[3]] == 1):
+        raise ValueError(f"{_quoted(text)} is not a size; write one such as 512KiB, 64MiB or 2GiB")
+    return _scaled(match, _SIZES[match[3]])
+
+
+def _scaled(number: re.Match[str], factor: int) -> int:
+    """With integers, because 1.1 * 3600 is not 3960."""
+    fraction = number[2] or ""
+    return int(number[1] + fraction) * factor // int(10 ** len(fraction))
+
+
+def _quoted(text: str) -> str:
+    return repr(text) if len(text) <= 60 else f"{text[:56]!r} ..."

@@ -1,0 +1,81 @@
+"""Durations and sizes, by themselves and as settings."""
+
+import shutil
+import subprocess
+from contextlib import suppress
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftd.config.settings import LIMITS, SETTINGS, Wrong
+from raftd.quantities import duration_s, size_bytes
+
+AS_SYSTEMD = {
+    "90": 90,
+    "1.5h": 5400,
+    "1h30m": 5400,
+    "1h 30min": 5400,
+    "2hours": 7200,
+    "1day": 86_400,
+    "1w": 604_800,
+    " 2 h ": 7200,
+    "1.1h": 3960,
+    ".5s": 0.5,
+    "55s500ms": 55.5,
+    "0": 0,
+    "1h 30": 3630,
+    "1M": 2_629_800,
+    "1y 12month": 63_115_200,
+    "+5s": 5,
+    "250\u00b5s": 0.00025,
+}
+MORE = {"2H": 7200, "5 Mins": 300, "1\u00a0day": 86_400}
+
+
+def test_durations():
+    assert {text: duration_s(text) for text in AS_SYSTEMD | MORE} == AS_SYSTEMD | MORE
+
+
+@pytest.mark.system
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+def test_systemd_reads_them_alike():
+    lines = subprocess.check_output(["systemd-analyze", "timespan", *AS_SYSTEMD], text=True)
+    found = [int(line.split()[1]) / 1e6 for line in lines.splitlines() if "s: " in line]
+    assert found == [duration_s(text) for text in AS_SYSTEMD]
+
+
+@pytest.mark.parametrize(
+    "text", ["", "h", "-1s", "1,5h", "1 000", "1.2.3s", "1:30", "5x", "nan", "1H30M", "9" * 400]
+)
+def test_no_duration(text):
+    with pytest.raises(ValueError, match="; write "):
+        duration_s(text)
+
+
+def test_sizes():
+    sizes = {"4096": 4096, "64MiB": 64 << 20, "64 m": 64 << 20, "1.5Gi": 3 << 29, "2kB": 2000}
+    assert {text: size_bytes(text) for text in sizes} == sizes
+
+
+@pytest.mark.parametrize("text", ["", "MiB", "-1", "65.536", "1,5G", "1 000", "5s", "9" * 400])
+def test_no_size(text):
+    with pytest.raises(ValueError, match="is not a size"):
+        size_bytes(text)
+
+
+@given(st.text("0123456789 .+-hmMinsGB\n\u00b2\u0663"))
+def test_any_text_is_read_or_refused(text):
+    for read in (duration_s, size_bytes):
+        with suppress(ValueError):
+            assert read(text) >= 0
+
+
+def test_settings_take_units():
+    assert LIMITS["history_bytes"]("64MiB") == 64 << 20
+    assert [LIMITS["history_days"](each) for each in ("2w", "14", 14)] == [14, 14, 14]
+    assert SETTINGS["election_timeout_ms"](["700", "1.1s"]) == (700, 1100)
+    with pytest.raises(Wrong, match=r"'36h' is 1\.5 days; write a whole number"):
+        LIMITS["history_days"]("36h")
+    with pytest.raises(Wrong, match="'1GiB' is out of range"):
+        LIMITS["entry_bytes"]("1GiB")
