@@ -22,11 +22,12 @@ from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport import tls
 from raftd.transport.connections import Connections
 from raftd.transport.contexts import Context
+from raftd.transport.trust import Certified
 from raftd.wire import address as addresses
 
 log = logging.getLogger("raftd.transport")
 
-Handler = Callable[[bytes, str | None], Promise[bytes | None]]
+Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
 """Takes a request, and the name in the sender's certificate if any. Returns the response."""
 
 MAX_CONNECTIONS = 256
@@ -94,8 +95,12 @@ class Receiver:
     def _received(self, request: bytes, pipe_id: int) -> None:
         self._pipe_id = pipe_id
         self._server.connections.used(pipe_id)
+        name = self._server.sender_by(pipe_id)
+        if name == "":
+            self._context.receive()
+            return
         try:
-            promise = self._handler(request, self._server.sender_by(pipe_id))
+            promise = self._handler(request, None if name is None else Certified(name))
         except Exception as error:
             promise = Promise.failed(error)
         promise.when_done(self._answer)

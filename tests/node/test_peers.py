@@ -14,6 +14,7 @@ from raftd.node.peers.peers import PeerRefused
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.promise import Promise
 from raftd.transport.transport import Unreachable
+from raftd.transport.trust import Certified
 from raftd.wire import codec
 from raftd.wire.client_messages import RefusedResponse, ReportRequest, ReportResponse
 from raftd.wire.codec import Envelope
@@ -21,7 +22,8 @@ from tests.node.cluster import Cluster, running, until
 
 
 async def ask(cluster: Cluster, envelope: Envelope, certified: str | None = None) -> object:
-    answer = await cluster.network.handlers["n1"](codec.encode(envelope), certified)
+    sender = None if certified is None else Certified(certified)
+    answer = await cluster.network.handlers["n1"](codec.encode(envelope), sender)
     return None if answer is None else codec.decode(answer).message
 
 
@@ -102,18 +104,6 @@ async def test_who_has_a_certificate_speaks_for_nobody_else(
         assert await ask(cluster, message, "n3") is None
         assert "refused a message: a node with the certificate of n3 claims to be n2" in caplog.text
         assert cluster["n1"].node.peers.refused == {}, "n2 itself has done nothing wrong"
-
-
-async def test_who_has_hung_up_is_not_accused(
-    autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """Its certificate has gone with the connection before the request is looked at."""
-    async with running(tmp_path) as cluster:
-        await cluster.leader()
-        caplog.clear()
-        assert await ask(cluster, genuine(cluster), "") is None
-        assert caplog.messages == []
-        assert cluster["n1"].node.peers.strangers == 0
 
 
 @pytest.mark.parametrize("term", [2**32 + 100, 2**63 - 1])

@@ -50,9 +50,9 @@ async def transport(
             allow_plaintext=allow_plaintext,
         )
 
-        def handle(request: bytes, certified: str | None) -> Promise[bytes | None]:
+        def handle(request: bytes, certified) -> Promise[bytes | None]:
             if senders is not None:
-                senders.append(certified)
+                senders.append(certified and certified.name)
             return scheduler.in_task(handler, request, failures=(Exception,))
 
         async with trio.open_nursery() as nursery:

@@ -18,6 +18,7 @@ from raftd.raft.update import Outgoing
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
 from raftd.transport.transport import Unreachable
+from raftd.transport.trust import Certified
 
 log = logging.getLogger("raftd.raft")
 
@@ -89,8 +90,8 @@ class Exchange:
 
     # ---- from peers
 
-    def handle(self, data: bytes, certified: str | None) -> Promise[bytes | None]:
-        """The answer to a peer's bytes, or `None` if it gets none. `certified` is the name in the
+    def handle(self, data: bytes, certified: Certified | None) -> Promise[bytes | None]:
+        """The answer to a peer's bytes, or `None` if it gets none. `certified` is from the
         certificate of the connection, if that is encrypted."""
         return self._peers.handle(data, certified, self._answer)
 

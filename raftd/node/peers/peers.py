@@ -29,6 +29,7 @@ from raftd.raft.messages import Message
 from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
+from raftd.transport.trust import Certified
 from raftd.wire import codec
 from raftd.wire.client_messages import ClientMessage, FailedResponse, RefusedResponse
 from raftd.wire.codec import DecodeError, Envelope
@@ -48,7 +49,7 @@ class Network(Protocol):
 
     async def serve(
         self,
-        handler: Callable[[bytes, str | None], Promise[bytes | None]],
+        handler: Callable[[bytes, Certified | None], Promise[bytes | None]],
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None: ...
@@ -188,21 +189,21 @@ class Peers:
         self.refused_by.pop(peer, None)
         return envelope.message
 
-    def handle(self, data: bytes, certified: str | None, handler: Handler) -> Promise[bytes | None]:
+    def handle(
+        self, data: bytes, certified: Certified | None, handler: Handler
+    ) -> Promise[bytes | None]:
         """Check a request, pass it to `handler`, and return the encoded answer, or None for none.
 
-        `certified` is the name in the sender's certificate, or None without certificates. It is
-        empty if the connection has ended: then nobody can receive an answer."""
-        if certified == "":
-            return Promise.done(None)
+        `certified` is from the sender's certificate, or None without certificates."""
         try:
             envelope = codec.decode(data)
         except DecodeError as error:
             self._refuse(None, str(error))
             return Promise.done(None)
-        if certified not in {None, envelope.sender}:
+        if certified is not None and certified.name != envelope.sender:
             self._refuse(
-                None, f"a node with the certificate of {certified} claims to be {envelope.sender}"
+                None,
+                f"a node with the certificate of {certified.name} claims to be {envelope.sender}",
             )
             return Promise.done(None)
         if self._is_known(envelope, envelope.sender):
