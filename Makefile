@@ -136,8 +136,8 @@ $(VENV)/dev.stamp: $(VENV)/raftd.stamp $(LOCK)-dev.txt
 		-r $(LOCK)-dev.txt
 	@touch $@
 
-# The bench goes on without them.
+# The bench goes on without it.
 $(VENV)/bench.stamp: $(VENV)/raftd.stamp $(LOCK)-bench.txt
-	@PYTHONWARNINGS=ignore $(PIP) --require-hashes --only-binary=:all: --no-binary=pysyncobj --no-build-isolation \
+	@PYTHONWARNINGS=ignore $(PIP) --require-hashes --only-binary=:all: \
 		-r $(LOCK)-bench.txt && touch $@ \
-		|| echo 'bench: without a plot and without PySyncObj, which cannot be installed' >&2
+		|| echo 'bench: without a plot, because matplotlib cannot be installed' >&2

@@ -14,9 +14,7 @@ import msgspec
 
 from tests.bench import events, generator
 from tests.bench.etcd import Etcd
-from tests.bench.processes import memory
-from tests.bench.pysyncobj import PySyncObj, installed
-from tests.bench.results import MemoryRow, Results, Row, describe_machine
+from tests.bench.results import Results, describe_machine
 from tests.bench.rounds import Rounds
 from tests.bench.scenarios import LARGE, LEASES, SCENARIOS, SIZES, SMALL, WATCHERS, WINDOW, Scenario
 from tests.bench.systems import NODES, Cluster, Raftd
@@ -27,11 +25,9 @@ WHOLE_LOG = {"snapshot_log_bytes": 1 << 34}
 MIN_RESTART_S = 20
 STATUS_CALLS = 15
 FAILOVERS = 5
-PYSYNCOBJ_ROUNDS = 3
-PYSYNCOBJ_SCENARIOS = ("put-1", "put-16", "put-100", "put-400")
 LEASES_S = 15.0
 """The TTL of each lease, and how long the cost of all is measured."""
-EVENTS = ("pysyncobj", "failover", "status", "leases", "restart")
+EVENTS = ("failover", "status", "leases", "restart")
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -137,27 +133,6 @@ class _Run:
                 if rest:
                     rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.6)
                 rounds.remember_memory(size)
-
-    def pysyncobj(self) -> None:
-        """Measured at the end and not in turns: without syncs, it cannot be compared directly."""
-        if not installed():
-            self.found.left_out.append(
-                "PySyncObj: not installed (packaging/requirements-bench.txt)"
-            )
-            return
-        self._say("PySyncObj")
-        scenarios = [each for each in SCENARIOS if each.name in PYSYNCOBJ_SCENARIOS]
-        with PySyncObj(self._directory / "pysyncobj") as cluster:
-            leader = cluster.leader()
-            for number in range(PYSYNCOBJ_ROUNDS):
-                for each in scenarios:
-                    seconds = self._plan.seconds * 0.6
-                    sample = cluster.load(leader, each.clients, each.size, seconds)
-                    self.found.rows.append(Row(each.name, cluster.name, number, leader, sample))
-            now = memory(cluster.pids()[leader])
-            self.found.memory.append(
-                MemoryRow(cluster.name, SIZES[SMALL], True, now.peak, now.anonymous)
-            )
 
     def failover(self) -> None:
         for system in self._commands:

@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.bench.results import Results
 
-COLOURS = {"raftd": "#1565c0", "etcd": "#ef6c00", "pysyncobj": "#757575", "other": "#2e7d32"}
+COLOURS = {"raftd": "#1565c0", "etcd": "#ef6c00", "other": "#2e7d32"}
 CLIENTS = (1, 16, 100, 400)
 
 
@@ -32,8 +32,7 @@ def plot(found: Results, file: Path) -> None:
     panels = figure.subplots(2, 3)
     figure.suptitle(
         "raftd and etcd, three nodes on one machine, fsync on, 128-byte values\n"
-        f"{found.machine.get('cpu', '')}"
-        + ("; PySyncObj never syncs" if "pysyncobj" in found.systems() else ""),
+        f"{found.machine.get('cpu', '')}",
     )
     for row, operation in zip(panels, ("put", "get"), strict=True):
         _bars(row[0], found, operation, "rate", f"{operation}s per second")

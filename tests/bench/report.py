@@ -13,7 +13,6 @@ from tests.bench.scenarios import LEASES, WATCHERS, WINDOW
 
 QUIET_CORES = 0.1
 """With less than this, other processes did not disturb the measurement."""
-ALONE = "pysyncobj"
 _FIELDS: dict[str, Callable[[Sample], float]] = {
     "rate": lambda sample: sample.rate,
     "p50": lambda sample: sample.p50_ms,
@@ -56,7 +55,7 @@ def _disturbance(found: Results) -> Iterator[str]:
 
 
 def _speeds(found: Results) -> Iterator[str]:
-    systems = [system for system in found.systems() if system != ALONE]
+    systems = found.systems()
     others = [system for system in systems if system != "raftd" and "raftd" in systems]
     heads = "".join(f" | {name:^30}" for name in systems)
     yield f"{'':18}{heads}" + "".join(f" | {'raftd / ' + other:^23}" for other in others)
@@ -72,11 +71,6 @@ def _speeds(found: Results) -> Iterator[str]:
     if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"
         yield "as raftd's always have; the ratios there are of raftd's usual figures to that."
-    if ALONE in found.systems():
-        yield ""
-        yield "PySyncObj, not in turns. It never syncs, and its load is inside the leader itself:"
-        for scenario in _scenarios(found, [ALONE]):
-            yield f"{scenario:18} | {_speed(found, scenario, ALONE)}"
 
 
 def _scenarios(found: Results, systems: list[str]) -> list[str]:
@@ -106,8 +100,6 @@ def _processor(found: Results) -> Iterator[str]:
     yield f"CPU seconds for 10,000 operations, each process{'':10} leader  followers  generator"
     for scenario in dict.fromkeys(row.scenario for row in found.rows):
         for system in found.systems():
-            if system == ALONE:
-                continue
             rows = [r for r in found.rows if (r.scenario, r.system) == (scenario, system)]
             rows = [row for row in rows if row.sample.operations]
             if not rows:

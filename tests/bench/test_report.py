@@ -116,11 +116,10 @@ def test_a_restart_with_few_entries_leaves_the_goal_open() -> None:
 def test_the_report_has_both_systems_and_their_ratio() -> None:
     found = Results(MACHINE)
     found.rows = rows("put-100", "raftd", 4_000) + rows("put-100", "etcd", 1_000, p50_ms=2.0)
-    found.rows += rows("put-100-apart", "etcd", 500) + rows("put-100", "pysyncobj", 9_000)
+    found.rows += rows("put-100-apart", "etcd", 500)
     lines = list(report(found))
     table = [" ".join(line.split()) for line in lines if line.startswith("put-100 ")]
     assert table[0] == "put-100 | 2,000 1.00 4.0 2.00 | 500 2.00 4.0 8.00 | 4.00 0.50 1.00 0.25"
-    assert table[1] == "put-100 | 4,500 1.00 4.0 0.89", "PySyncObj stands apart"
     (apart,) = (line for line in lines if line.startswith("put-100-apart      |"))
     assert apart.split()[-4:] == ["8.00", "1.00", "1.00", "0.12"], "against raftd's put-100"
     assert all(len(line) <= 111 for line in lines)
