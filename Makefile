@@ -16,13 +16,14 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-all check fix simulate bench bench-growth deb test-system test-system-all lock clean
+.PHONY: help demo test test-long test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
 .DELETE_ON_ERROR:
 
 help:
 	@echo 'make demo    three nodes on this machine: write, read, kill the leader, look again'
 	@echo 'make test    all checks, and all tests that do not take long'
-	@echo 'make test-all   all checks and all tests'
+	@echo 'make test-all   all checks and all tests; test-long: only those that take long'
+	@echo 'make test-explore   the property tests with new random examples'
 	@echo 'make check   format, lint, types, architecture; changes nothing'
 	@echo 'make fix     format, and mend what can be mended by itself'
 	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
@@ -50,6 +51,14 @@ test: check
 test-all: check
 	$(PYTEST)
 	@echo 'All checks and tests have passed.'
+
+test-long: $(VENV)/dev.stamp
+	$(PYTEST) -m long
+
+ROUNDS_TO_EXPLORE ?= 10
+test-explore: $(VENV)/dev.stamp
+	for round in $$(seq $(ROUNDS_TO_EXPLORE)); do \
+		$(PYTEST) -m hypothesis --hypothesis-profile explore || exit; done
 
 check: $(VENV)/dev.stamp
 	$(BIN)/ruff format --check .

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import resource
+import signal
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
@@ -10,9 +12,39 @@ from hypothesis import HealthCheck, settings
 
 from raftd.scheduler.scheduler import Scheduler
 
-# No test depends on how busy the machine is.
-settings.register_profile("raftd", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# No test depends on luck, or on how busy the machine is. `make test-explore` tries new examples.
+settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("raftd", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("raftd")
+
+LONG_TIMEOUT_S = 1200
+"""For tests that are marked `long`. pyproject.toml has the limit of the others."""
+INHERITED = (
+    *("RAFTD_LOG", "RAFTD_NODE", "RAFTD_SOCKET", "RAFTD_STATE_TRACE"),
+    *("INVOCATION_ID", "JOURNAL_STREAM", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
+    *("FORCE_COLOR", "NO_COLOR"),
+)
+"""Variables of a developer's shell, or of a service that runs the tests, which raftd would obey."""
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _however_pytest_was_started() -> None:
+    """nohup and a script's `&` ignore signals, and each child would inherit that. A handler that
+    does nothing protects this process as well, and is not inherited."""
+    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
+        if signal.getsignal(number) == signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    os.umask(0o022)
+    for name in INHERITED:
+        os.environ.pop(name, None)
 
 
 @pytest.fixture(autouse=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import random
 import shutil
 from pathlib import Path
 
@@ -77,7 +78,7 @@ def _replace(target: Path, trick: str) -> None:
         case "zeros":
             target.write_bytes(bytes(5000))
         case "random":
-            target.write_bytes(os.urandom(9000))
+            target.write_bytes(random.Random(1).randbytes(9000))
         case "file":
             target.write_bytes(b"raftd node-id 99999999999 00000000\n{}")
 

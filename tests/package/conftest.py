@@ -33,6 +33,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if _HERE in item.path.parents:
             item.add_marker(pytest.mark.system)
+            item.add_marker(pytest.mark.timeout(1200))  # the first ones download Debian
             # Each process of tests installs the package once in each system that it tests.
             suite = item.callspec.params["system"] if isinstance(item, pytest.Function) else ""
             item.add_marker(pytest.mark.xdist_group(f"{item.path.stem} {suite}"))

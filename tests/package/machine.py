@@ -193,8 +193,10 @@ class Machine:
         become = ["setpriv", f"--reuid={user}", "--init-groups", "--reset-env"] if user else []
         done = _run(
             [
-                *self._enter("--all", "--wd=/", "--"),
-                *("env", "-i", _PATH, "DEBIAN_FRONTEND=noninteractive", *become, *command),
+                *self._enter("--all", "--"),
+                *("env", "-C", "/", "-i", _PATH, "DEBIAN_FRONTEND=noninteractive"),
+                *become,
+                *command,
             ],
             text,
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import sys
 import time
@@ -171,10 +172,10 @@ def test_raftctl_imports_only_a_few_packages() -> None:
     allowed = {"raftctl", "raftd", "click"}
     sources = Path(text.__file__).parent.rglob("*.py")
     for source in sources:
-        for module in re.findall(
-            r"^\s*(?:from|import) (\w+)[\w.]* ", source.read_text(), re.MULTILINE
-        ):
-            assert module in allowed | set(sys.stdlib_module_names) | {"__future__"}, source
+        for node in ast.walk(ast.parse(source.read_text())):
+            modules = [each.name for each in node.names] if isinstance(node, ast.Import) else []
+            for module in [node.module] if isinstance(node, ast.ImportFrom) else modules:
+                assert module.partition(".")[0] in allowed | sys.stdlib_module_names, source
         for imported in re.findall(
             r"^\s*from (raftd[\w.]*) import (.*)", source.read_text(), re.MULTILINE
         ):

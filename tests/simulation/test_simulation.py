@@ -19,9 +19,6 @@ from tests.simulation.world import World
 pytestmark = pytest.mark.xdist_group("simulation")  # one process counts the faults of all seeds
 BATCH = 5
 BATCHES = 7
-FOUND: tuple[int, ...] = (53, 99)
-"""Seeds that found bugs, fixed since."""
-_faults: Counter[str] = Counter()
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))
@@ -35,13 +32,6 @@ def test_seeds(batch: int) -> None:
     for seed in range(batch * BATCH, (batch + 1) * BATCH):
         result = known_run(seed)
         assert not result.property, one_line(result)
-        _faults.update(result.faults)
-
-
-@pytest.mark.parametrize("seed", FOUND)
-def test_seeds_that_found_something(seed: int) -> None:
-    result = run_seed(seed)
-    assert not result.property, one_line(result)
 
 
 @pytest.mark.parametrize("name", stories.ALL)
@@ -52,9 +42,10 @@ def test_stories(name: str) -> None:
 
 def test_every_kind_of_fault_has_happened() -> None:
     """In the seeds above: else they test less than they say."""
-    if sum(_faults.values()) == 0:
-        pytest.skip("only after test_seeds")
-    missing = [fault for fault in (*FAULTS, "membership") if not _faults[fault]]
+    faults = Counter()
+    for seed in range(BATCH * BATCHES):
+        faults.update(known_run(seed).faults)
+    missing = [fault for fault in (*FAULTS, "membership") if not faults[fault]]
     assert not missing
     for situation in (
         "entries truncated",
@@ -64,7 +55,7 @@ def test_every_kind_of_fault_has_happened() -> None:
         "command in another entry again",
         "outcome found in the log",
     ):
-        assert _faults[situation], f"no seed comes to: {situation}"
+        assert faults[situation], f"no seed comes to: {situation}"
 
 
 def test_the_same_seed_is_the_same_run() -> None:

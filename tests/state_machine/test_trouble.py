@@ -7,10 +7,8 @@ import errno
 import os
 import resource
 import shutil
-import signal
 import sqlite3
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -127,10 +125,9 @@ def test_another_process_has_the_state_locked(tmp_path: Path) -> None:
     fill(store, 1)
     other = sqlite3.connect(tmp_path / "kv.db", isolation_level=None)
     other.execute("BEGIN IMMEDIATE")
-    began = time.monotonic()
     with pytest.raises(StateError) as raised:
         fill(store, 1)
-    assert time.monotonic() - began < 1
+    assert store._writer.execute("PRAGMA busy_timeout").fetchone()[0] < 1000
     assert raised.value.errno == errno.EBUSY
     assert str(raised.value) == f"another process has locked the state: {tmp_path}/kv.db"
     assert len(items(store, Range(b""))) == 1
@@ -147,11 +144,7 @@ def test_a_fifo_is_in_no_way(suffix: str, tmp_path: Path, caplog: pytest.LogCapt
     store.close()
     (tmp_path / f"kv.db{suffix}").unlink(missing_ok=True)
     os.mkfifo(tmp_path / f"kv.db{suffix}")
-    signal.alarm(10)  # to open it would wait for ever
-    try:
-        store = SqliteState(tmp_path)
-    finally:
-        signal.alarm(0)
+    store = SqliteState(tmp_path)  # to open it would wait for ever
     assert store.last_applied == (1 if suffix else 0)
     assert caplog.messages == [f"removed {tmp_path}/kv.db{suffix}, which was no regular file"]
     fill(store, 1)

@@ -56,7 +56,11 @@ def raftctl(node: Node, *words: str) -> subprocess.Popen[str]:
 
 
 def result(run: subprocess.Popen[str]) -> tuple[int, str, str]:
-    out, errors = run.communicate(timeout=PATIENCE_S)
+    with run:
+        try:
+            out, errors = run.communicate(timeout=PATIENCE_S)
+        finally:
+            run.kill()
     return run.returncode, out, errors
 
 
@@ -76,8 +80,8 @@ def worker(node: Node, log: Path, who: str) -> Iterator[subprocess.Popen[str]]:
     try:
         yield run
     finally:
-        run.kill()
-        run.communicate()
+        with run:
+            run.kill()
 
 
 def wait_for_two(node: Node) -> None:
@@ -168,12 +172,16 @@ def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
     assert run.stdout is not None
     assert run.stderr is not None
     pid = int(run.stdout.readline())
-    assert "still have the lock" in run.stderr.readline()
-    run.send_signal(signal.SIGINT)
-    assert result(run)[0] == ExitCode.INTERRUPTED
-    attempt = raftctl(hosts[1], "lock", "left", "--wait", "1s", "--", "true")
-    assert result(attempt)[0] == ExitCode.LOCK_TAKEN
-    os.kill(pid, signal.SIGKILL)
+    try:
+        assert "still have the lock" in run.stderr.readline()
+        run.send_signal(signal.SIGINT)
+        assert result(run)[0] == ExitCode.INTERRUPTED
+        attempt = raftctl(hosts[1], "lock", "left", "--wait", "1s", "--", "true")
+        assert result(attempt)[0] == ExitCode.LOCK_TAKEN
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        with run:
+            run.kill()
     assert result(raftctl(hosts[1], "lock", "left", "--", "true"))[0] == 0
 
 
