@@ -29,6 +29,16 @@ def test_an_upgrade_restarts_nobody_and_keeps_everything(cluster: Machine) -> No
     assert line.count(f'"version":"{NEXT_VERSION}"') == 3
 
 
+def test_an_upgrade_starts_nothing_that_was_stopped(host):
+    host.write("/etc/systemd/system/app.service", "[Service]\nExecStart=sleep infinity\n")
+    host.run("systemctl", "enable", "--now", "raftd@node1", "raftd-elect@app")
+    host.until("systemctl is-active app")
+    host.run("systemctl", "stop", "raftd-elect@app", "raftd@node1")
+    host.run("apt-get", "install", "--yes", "/shared/next.deb")
+    for unit in ("raftd@node1", "raftd-elect@app", "app"):
+        assert host.show(unit, "ActiveState") == "inactive", unit
+
+
 def pids(cluster: Machine) -> list[str]:
     return [cluster.show(f"raftd@node{n}", "MainPID") for n in (1, 2, 3)]
 
@@ -49,8 +59,7 @@ def test_installed_by_apt_kept_by_removal_gone_after_a_purge(machine: Machine) -
     assert host.sh("ls /usr/lib/raftd 2>/dev/null || true") == ""
 
     host.run("apt-get", "install", "--yes", "/shared/raftd.deb")
-    host.run("systemctl", "start", "raftd@node1")
-    assert host.until("raftctl kv get kept") == "1"
+    assert host.until("raftctl kv get kept") == "1", "the node is still enabled"
 
     host.sh("mkdir -p /var/backups/raftd/node1 && echo x >/var/backups/raftd/node1/saved.db")
     host.run("apt-get", "purge", "--yes", "raftd")
