@@ -2,10 +2,11 @@
 
     0   what the first version could
     1   checks: the state's hash stands in the log from time to time (state_hash.py)
+    2   everything that release 0.2.0 adds to the log and to the state
 
-A node that supports a level supports all below it. Once every member has said that it supports the
-next level, the leader proposes a FEATURES entry with it. The level holds from this entry on. An
-older raftd refuses the entry, and the data directory (raftd.storage.directory, format 2).
+A node that supports a level supports all below it. Once every member has said what it supports, the
+leader proposes a FEATURES entry with the highest common level. The level holds from this entry on.
+An older raftd refuses the entry, and the data directory (raftd.storage.directory).
 
 All nodes must get the same state and the same results from an entry, also while they are upgraded
 one by one. So whatever would be different on an older raftd waits for a new level:
@@ -20,8 +21,9 @@ one by one. So whatever would be different on an older raftd waits for a new lev
 from __future__ import annotations
 
 CHECKS = 1
-SUPPORTED = CHECKS
-FIRST_VERSIONS = {CHECKS: "0.1.0"}
+RELEASE_0_2 = 2
+SUPPORTED = RELEASE_0_2
+FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0"}
 """For each level the first raftd that supports it."""
 
 

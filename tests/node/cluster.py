@@ -355,6 +355,8 @@ class Cluster:
                 if host.node.core.raft.has_quorum() and (
                     host.node.core.state.commit_index >= host.node.core.state.term_start_index
                 ):
+                    if host.node.applied_index <= 2:  # entry 2 raises the feature level
+                        await trio.sleep(10 * LATENCY)
                     return host
             await trio.sleep(0.01)
 

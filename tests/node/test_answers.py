@@ -72,7 +72,7 @@ async def test_the_snapshot_has_the_results(autojump_clock: MockClock, tmp_path:
     async with small_logs(tmp_path) as cluster:
         async with hidden(cluster) as host:
             puts = [Store(host.node).put(b"a", b"", uid=0, timeout=PATIENT) for _ in range(2)]
-        assert [await put for put in puts] == [Changed(2, False), Changed(3, True)]
+        assert [await put for put in puts] == [Changed(3, False), Changed(4, True)]
         assert await versions(host) == 2
 
 
@@ -149,7 +149,7 @@ async def test_revision_and_success_are_known_although_the_history_was_trimmed(
     async with small_logs(tmp_path) as cluster:
         async with hidden(cluster, trimmed=True) as host:
             swap = Store(host.node).txn(SWAP, uid=0, timeout=PATIENT)
-        assert await swap == Outcome(2, (), (), "the history before revision 2 was trimmed")
+        assert await swap == Outcome(3, (), (), "the history before revision 3 was trimmed")
         assert await versions(host) == 1
 
 
@@ -171,9 +171,9 @@ async def test_a_transaction_waits_for_a_busy_node_until_its_time_is_over(
         with monkeypatch.context() as busy:
             busy.setattr(reads, "MAX_WAITING", 0)
             hasty, patient = (store.txn(SWAP, uid=0, timeout=each) for each in (5, PATIENT))
-            with pytest.raises(OutcomeUnknown, match="done as revision 2, but the time was over"):
+            with pytest.raises(OutcomeUnknown, match="done as revision 3, but the time was over"):
                 await hasty
-        assert (await patient).results[0].items[0].modified == 2
+        assert (await patient).results[0].items[0].modified == 3
 
 
 async def test_a_transaction_does_not_read_from_a_state_before_it(
@@ -227,4 +227,4 @@ async def test_a_leader_that_applies_nothing_accepts_only_so_many_bytes(
         with pytest.raises(Busy, match="earlier writes still wait"):
             await puts[10]
         await puts[9]
-        assert await leader.put("a", "") == Changed(12, True)
+        assert await leader.put("a", "") == Changed(13, True)

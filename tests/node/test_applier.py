@@ -114,10 +114,10 @@ async def test_a_read_that_waits_for_the_state_says_so(
         leader = await cluster.leader()
         await leader.put("a", "1")
         follower = (await cluster.followers())[0]
-        await until(lambda: follower.node.applier.applied_index == 2)
+        await until(lambda: follower.node.applier.applied_index == 3)
         async with follower.node.core.machine_lock:
             await leader.put("a", "2")
-            with pytest.raises(Busy, match="has applied entry 2, and needs 3"):
+            with pytest.raises(Busy, match="has applied entry 3, and needs 4"):
                 await follower.get("a", timeout=2)
         assert await follower.get("a") == "2"
 

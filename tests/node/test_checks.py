@@ -41,7 +41,7 @@ async def checked(cluster: Cluster, *but: str) -> None:
         end = leader.node.core.state.log.last_index
         return all(
             host.node.applier.applied_index == end
-            and context(host).level == features.CHECKS
+            and context(host).level == features.SUPPORTED
             and not context(host).wants_check
             for host in hosts
         )
@@ -76,6 +76,18 @@ async def test_all_have_the_same_hash(autojump_clock: MockClock, tmp_path: Path)
         kinds = [entry.kind for entry in await leader.node.log_entries(1, 1000)]
         assert kinds.count("features") == 1
         assert "check" in kinds
+
+
+async def test_a_new_cluster_has_all_features_when_its_last_member_answers(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    async with running(tmp_path, started=("n1", "n2")) as cluster:
+        leader = await cluster.leader()
+        await trio.sleep(3)
+        assert context(leader).level == 0
+        await cluster.start("n3")
+        await trio.sleep(4)  # the last request to it has to time out first
+        assert {context(host).level for host in cluster.hosts.values()} == {features.SUPPORTED}
 
 
 async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_path: Path) -> None:

@@ -85,8 +85,8 @@ async def test_a_write_whose_answer_is_lost_is_done_once_and_answered(
                 raise Unreachable("the connection broke", sent=True)
 
         on_answers(cluster, leader, lose_the_first)
-        assert await follower.put("a", "1") == Changed(2, False)
-        assert await follower.put("b", "1") == Changed(3, False)
+        assert await follower.put("a", "1") == Changed(3, False)
+        assert await follower.put("b", "1") == Changed(4, False)
         assert count_commands(leader) == 2
 
 
@@ -103,7 +103,7 @@ async def test_a_write_is_done_once_although_its_leader_vanishes_before_the_answ
             await trio.sleep_forever()
 
         on_answers(cluster, leader, vanish)
-        assert await follower.put("a", "1", timeout=20) == Changed(2, False)
+        assert await follower.put("a", "1", timeout=20) == Changed(3, False)
         assert await other.get("a", timeout=20) == "1"
         assert [count_commands(host) for host in (follower, other)] == [1, 1]
 
@@ -124,7 +124,7 @@ async def test_a_write_that_vanishes_with_its_leader_is_done_by_the_next_one(
             cluster.network.handlers |= handlers
         assert [count_commands(host) for host in followers] == [1, 1]
         cluster.network.heal()
-        await until(lambda: leader.node.core.state.log.term(2) != 1)
+        await until(lambda: leader.node.core.state.log.term(3) != 1)
         assert await leader.get("a") == "1"
         assert count_commands(leader) == 1
 

@@ -79,7 +79,7 @@ async def test_every_state_from_the_first_entry_on(
         await leader.node.take_snapshot()
         await leader.put("counter", "last")
         for number in range(5):
-            found = items(tmp_path, (await bytes_of(leader, 2 + 2 * number))[1])
+            found = items(tmp_path, (await bytes_of(leader, 3 + 2 * number))[1])
             assert found == {"counter": str(number), **{f"key{n}": "x" for n in range(number)}}
         last = leader.node.applier.applied_index
         assert items(tmp_path, (await bytes_of(leader, last))[1])["counter"] == "last"
@@ -106,8 +106,8 @@ async def test_no_state_before_the_snapshot_once_the_log_is_shorter(
         with pytest.raises(NoSuchState) as raised:
             await bytes_of(leader, end - 1)
         assert raised.value.first_index == end
-        assert len(items(tmp_path, (await bytes_of(leader, end))[1])) == end - 1
-        assert len(items(tmp_path, (await bytes_of(leader, end + 1))[1])) == end
+        assert len(items(tmp_path, (await bytes_of(leader, end))[1])) == end - 2
+        assert len(items(tmp_path, (await bytes_of(leader, end + 1))[1])) == end - 1
 
 
 async def test_a_tail_stays_for_followers_that_are_a_little_behind(

@@ -15,17 +15,17 @@ from tests.node.cluster import running
 
 async def test_entries_decoded(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, 1) as cluster:
-        host = cluster["n1"]
+        host = await cluster.leader()
         await host.put("a", "1")
-        first, second = await host.node.log_entries(None, 10)
+        first, _, second = await host.node.log_entries(None, 10)
         assert (first.kind, first.uid, first.state) == ("no-op", None, "applied")
         assert (second.kind, second.uid, second.node) == ("command", 0, "n1")
         assert second.what == "put a, 1 byte"
-        entry, payload = await host.node.log_entry(2)
+        entry, payload = await host.node.log_entry(3)
         assert entry == second
         assert b"a" in payload
         with pytest.raises(NoSuchEntry):
-            await host.node.log_entry(3)
+            await host.node.log_entry(4)
         assert await host.node.log_entries(7, 10) == []
         assert await host.node.log_entries(1, 1) == [first]
 
@@ -37,9 +37,9 @@ async def test_old_entries_are_read_from_disk(autojump_clock: MockClock, tmp_pat
             await host.put(f"k{number}", "v")
         assert host.node.core.state.log.tail_first_index > 2
         entries = await host.node.log_entries(1, 1000)
-        assert [entry.index for entry in entries] == list(range(1, 102))
+        assert [entry.index for entry in entries] == list(range(1, 103))
         info = host.node.log_info()
-        assert (info.first_index, info.last_index, info.applied_index) == (1, 101, 101)
+        assert (info.first_index, info.last_index, info.applied_index) == (1, 102, 102)
 
 
 async def test_following_shows_each_state_and_what_is_truncated(
@@ -49,7 +49,7 @@ async def test_following_shows_each_state_and_what_is_truncated(
         old = await cluster.leader()
         follower = old.node.log_follower(None, 10)
         seen = [(entry.index, entry.state) for entry in await follower.next()]
-        assert seen == [(1, "applied")]
+        assert seen == [(1, "applied"), (2, "applied")]
         cluster.network.isolate(old.name, cluster.names)
         changes: list[tuple[int, int, str]] = []
 
@@ -65,6 +65,6 @@ async def test_following_shows_each_state_and_what_is_truncated(
             new = await cluster.leader(among=[n for n in cluster.names if n != old.name])
             await new.put("a", "kept")
             cluster.network.heal()
-        assert changes[0] == (2, 1, "uncommitted")
-        assert changes[1] == (2, 1, "truncated")
-        assert changes[2][:2] == (2, 2)
+        assert changes[0] == (3, 1, "uncommitted")
+        assert changes[1] == (3, 1, "truncated")
+        assert changes[2][:2] == (3, 2)

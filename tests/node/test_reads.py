@@ -55,7 +55,7 @@ async def test_a_read_that_comes_during_a_round_waits_for_the_next(
         leader = await cluster.leader()
         await leader.put("a", "1")
         follower = (await cluster.followers())[0]
-        await until(lambda: follower.node.applier.applied_index >= 2)
+        await until(lambda: follower.node.applier.applied_index >= 3)
         found: list[str | None] = []
 
         async def get() -> None:

@@ -1,4 +1,4 @@
-"""Nodes of two versions in one cluster: the newer one is made up here, with feature level 2."""
+"""Nodes of two versions in one cluster: the newer one is made up here, with the next level."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from raftd.state_machine.state_hash import context_of
 from raftd.state_machine.state_machine import Committed
 from tests.node.cluster import Cluster, Host, running, until
 
-NEWER = 2
+CURRENT = features.SUPPORTED
+NEWER = CURRENT + 1
 SEVERAL_CHECKS = 35.0
 """Seconds."""
 
@@ -107,7 +108,7 @@ async def test_a_new_command_waits_until_all_members_are_upgraded(
             await host.node.transfer_leadership(host.name, timeout=5)
             await refuses(host)
             await trio.sleep(SEVERAL_CHECKS)
-            assert same_state(cluster) == features.CHECKS
+            assert same_state(cluster) == CURRENT
         await upgrade(cluster, last.name)
         await until(lambda: all(host.node.feature_level == NEWER for host in [*others, last]))
         assert await rename(last)

@@ -110,7 +110,7 @@ def test_other_python_programs_do_not_see_the_modules_of_the_package(host: Machi
         "mkdir -p /tmp/x && cd /tmp/x && echo 'raise SystemExit(9)' >click.py && raftd --version"
     )
     paths = host.sh("PYTHONPATH=/tmp/x raftctl --version; PYTHONPATH=/tmp/x raftd --version")
-    assert paths == "raftctl 0.1.0\nraftd 0.1.0"
+    assert paths == "raftctl 0.2.0\nraftd 0.2.0"
 
 
 def test_the_tls_library_is_the_one_that_is_pinned(host: Machine) -> None:

@@ -26,6 +26,8 @@ from raftd.state_machine.state_hash import TABLES, Context, check_payload, conte
 log = logging.getLogger("raftd.node")
 
 _TIMEOUT = 1.0
+_SOON = 0.1
+"""Seconds until the leader looks again whether all members answer."""
 _DAY = 86_400.0
 
 
@@ -34,6 +36,7 @@ class Checks:
     nothing to do."""
 
     def __init__(self, core: Core, peers: Peers, status: Status) -> None:
+        self._core = core
         self._raft = core.raft
         self._state = core.state
         self._machine = core.machine
@@ -48,6 +51,35 @@ class Checks:
         """(check, node) for nodes that were told that their tables are wrong"""
 
     async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._raise_level)
+            await self._compare_states()
+
+    async def _raise_level(self) -> None:
+        """Returns when the cluster uses all that this node supports."""
+        core, state = self._core, self._state
+        while context_of(self._machine).level < core.settings.feature_level:
+            if state.role is not Role.LEADER:
+                await core.roles_changed.park()
+            elif self._machine.last_applied < state.term_start_index:
+                await core.progressed.park()  # an earlier leader may have raised it
+            elif all(each.answers for each in state.progress.values()) and await self._offer():
+                with trio.move_on_after(self._interval):
+                    await core.roles_changed.park()
+            else:
+                await trio.sleep(_SOON)
+
+    async def _offer(self) -> bool:
+        """Propose the highest common level, if it is new. Returns whether all members answered."""
+        reports = await self._ask_all()
+        if not reports.keys() >= set(self._state.configuration.members):
+            return False
+        supported = min(report.supports for report in reports.values())
+        if context_of(self._machine).level < supported:
+            self._propose(EntryType.FEATURES, features.encode(supported))
+        return True
+
+    async def _compare_states(self) -> None:
         while True:
             await trio.sleep(self._interval)
             if self._state.role is not Role.LEADER:
@@ -55,11 +87,7 @@ class Checks:
             context = context_of(self._machine)
             if self._is_day_over(context):
                 self._propose(EntryType.CHECK, check_payload(of=TABLES))
-            elif (
-                context.level < self._status.report().supports
-                or context.wants_check
-                or context.tables.index != self._compared
-            ):
+            elif context.wants_check or context.tables.index != self._compared:
                 reports = await self._ask_all()
                 self._decide(context, reports)
 
@@ -70,13 +98,9 @@ class Checks:
 
     def _decide(self, context: Context, reports: dict[str, NodeReport]) -> None:
         """Propose the next step that the reports allow."""
-        state = self._state
-        if state.role is not Role.LEADER:
+        if self._state.role is not Role.LEADER:
             return
-        supported = min(report.supports for report in reports.values())
-        if context.level < supported and reports.keys() >= set(state.configuration.members):
-            self._propose(EntryType.FEATURES, features.encode(min(supported, context.level + 1)))
-        elif context.wants_check and not context.check_index:
+        if context.wants_check and not context.check_index:
             self._propose(EntryType.CHECK, check_payload())
         elif context.wants_check:
             index = context.check_index
