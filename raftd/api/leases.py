@@ -10,8 +10,8 @@ time is `until_ms`, on the host's CLOCK_BOOTTIME, which goes on while the machin
 TTL after the newest keep-alive that was answered was sent. raftd.node.requests.leases has the other
 half: the leader, which ends a lease some time after that.
 
-One task keeps all sessions alive, with one message a second at most. While there is no session, it
-does not exist.
+One task keeps all sessions alive, with at most one message in each tick of the shortest one. While
+there is no session, it does not exist.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
+from raftd.api import ttls
 from raftd.api.administrators import ROOT, is_administrator
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
@@ -38,6 +39,7 @@ from raftd.errors import (
     Refused,
 )
 from raftd.node.node import Node
+from raftd.node.requests.lease_times import tick
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke
 from raftd.state_machine.kv.queries import Lease, LeasesFound
@@ -45,11 +47,10 @@ from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
 
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
-INTERVAL = 1.0
-"""Seconds between two messages to the leader."""
 ANSWER_TIMEOUT = 5.0
 """Seconds that the leader has for an answer. A late one is still of use."""
-RETRY_INTERVAL = 0.5
+ATTEMPT_TICKS = 5
+"""The same for a single keep-alive, which is sent again only after that."""
 LAST_TIMEOUT = 1.0
 """Seconds that the last keep-alive before a stop may take."""
 TOLD_AT_ONCE = 128
@@ -81,13 +82,18 @@ class Leases:
         self.files = files or SessionFiles(None)
         self._sessions: dict[int, Session] = {}
         self._is_running = False
+        self._pause = trio.CancelScope()
+        """Ends when the sessions must be looked at again."""
         self._is_stopping = False
 
     @property
     def least_ttl_ms(self) -> int:
         """An election, even with a split vote, must not end a lease."""
-        longest = self._node.core.settings.raft.election_timeout[1]
-        return int(3000 * longest) + 1000
+        return ttls.least_ms(self._election_ms)
+
+    @property
+    def _election_ms(self) -> int:
+        return round(self._node.core.settings.raft.election_timeout[1] * 1000)
 
     # ---- single leases
 
@@ -107,16 +113,17 @@ class Leases:
         found = await self._find(lease, uid, timeout)
         if found is None:
             raise LeaseLost(lease, _GONE)
+        patience, pause = ATTEMPT_TICKS * tick(found.ttl_ms), tick(found.ttl_ms) / 2
         while True:
             sent = self._boot_clock()
             left = max(0.0, deadline - trio.current_time())
             try:
-                answer = await self._node.leases.keep_alive([lease], min(left, ANSWER_TIMEOUT))
+                answer = await self._node.leases.keep_alive([lease], min(left, patience))
             except (NoQuorum, OutcomeUnknown, Busy) as error:
-                if trio.current_time() + RETRY_INTERVAL > deadline:
+                if trio.current_time() + pause > deadline:
                     # Even if the leader was asked, nobody may rely on the lease for longer.
                     raise NoQuorum(str(error)) from error
-                with trio.move_on_after(RETRY_INTERVAL):
+                with trio.move_on_after(pause):
                     await self._node.core.roles_changed.park()
             else:
                 if lost := _lost(answer):
@@ -175,7 +182,8 @@ class Leases:
         *,
         uid: int,
         resume: int | None = None,
-        ttl_ms: int = SESSION_TTL_MS,
+        ttl_ms: int | None = None,
+        reserve_ms: int = 0,
         timeout: float,
         has_left: Callable[[], bool] = lambda: True,
         keep: bool = False,
@@ -185,9 +193,12 @@ class Leases:
         it if `has_left()`: the client has hung up. If the daemon ends the connection, for whatever
         reason, the client still relies on the lease. With `keep`, it can resume the session even
         after it has hung up, until the lease ends. A new session `with_file` goes on until nobody
-        has locked its file any more. Raises LeaseLost, CallFailed."""
+        has locked its file any more. A new one with `ttl_ms` is refused if an election could leave
+        it less than `reserve_ms`. Raises LeaseLost, CallFailed."""
         if resume is None:
-            held = await self.grant(ttl_ms, uid=uid, timeout=timeout)
+            if ttl_ms is not None:
+                self._check_ttl(ttl_ms, reserve_ms)
+            held = await self.grant(ttl_ms or SESSION_TTL_MS, uid=uid, timeout=timeout)
             if with_file:
                 await self._make_file(held.id)
         else:
@@ -203,9 +214,13 @@ class Leases:
                 if has_left() and not (keep or self._is_stopping):
                     self._give_back(held, uid)
 
+    def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
+        ttls.check_session(ttl_ms, reserve_ms, self._election_ms)
+
     def _begin(self, held: Held) -> Session:
         self._lose(held.id, "it was resumed on another connection")
         session = self._sessions[held.id] = Session(held)
+        self._pause.deadline = min(self._pause.deadline, trio.current_time() + tick(held.ttl_ms))
         if not self._is_running:
             self._is_running = True
             self._node.core.scheduler.in_task(self.run)
@@ -223,9 +238,10 @@ class Leases:
             raise Refused(f"cannot make a file for the session: {error.strerror}") from error
 
     def resume_locked(self) -> None:
-        """Keep the sessions alive whose files are locked since before this daemon was started."""
+        """Keep the sessions alive whose files are locked since before this daemon was started.
+        Until its client resumes it, each is kept alive as often as the shortest would need."""
         for lease in self.files.find():
-            session = self._begin(Held(lease, SESSION_TTL_MS, 0))
+            session = self._begin(Held(lease, self.least_ttl_ms, 0))
             self._node.core.scheduler.in_task(self._outlast, session, os.geteuid())
 
     async def _outlast(self, session: Session, uid: int) -> None:
@@ -254,8 +270,10 @@ class Leases:
         while self._sessions:
             now_ms = self._boot_clock() * 1000
             due = [each.id for each in self._sessions.values() if each.is_due(now_ms)]
-            self._node.core.scheduler.in_task(self._keep_alive, due)
-            with trio.move_on_after(INTERVAL):
+            if due:
+                self._node.core.scheduler.in_task(self._keep_alive, due)
+            shortest = min(each.held.ttl_ms for each in self._sessions.values())
+            with trio.move_on_at(trio.current_time() + tick(shortest)) as self._pause:
                 await self._until_new_leader()
         self._is_running = False
 

@@ -8,7 +8,7 @@ from typing import Self
 
 from raftd.client import calls
 from raftd.client.aio_network import AnyioNetwork
-from raftd.client.leases import RESERVE_S, AsyncLease, AsyncSession
+from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
 from raftd.client.paging import Keys, Past
 from raftd.client.pool import Pool
@@ -125,10 +125,14 @@ class AsyncClient:
         return AsyncLease(self._pool, await self._pool.do(calls.grant(ttl), timeout))
 
     async def session(
-        self, *, reserve: float = RESERVE_S, timeout: float | None = None
+        self,
+        *,
+        ttl: float | None = None,
+        reserve: float | None = None,
+        timeout: float | None = None,
     ) -> AsyncSession:
         """Write `async with await client.session() as session`."""
-        return await AsyncSession.open(self._pool, reserve, timeout)
+        return await AsyncSession.open(self._pool, reserve, timeout, ttl=ttl)
 
     async def lock(
         self,
@@ -136,11 +140,12 @@ class AsyncClient:
         *,
         holders: int = 1,
         wait: float | None = None,
-        reserve: float = RESERVE_S,
+        ttl: float | None = None,
+        reserve: float | None = None,
         timeout: float | None = None,
     ) -> AsyncLock:
         """Write `async with await client.lock("backup") as lock`."""
-        return await AsyncLock.take(self._pool, name, holders, wait, reserve, timeout)
+        return await AsyncLock.take(self._pool, name, holders, wait, reserve, timeout, ttl)
 
     async def aclose(self) -> None:
         """Close all connections but those of watches. The next call opens a new one."""

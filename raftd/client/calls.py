@@ -163,12 +163,18 @@ class Wish:
 
 
 def session(
-    resume: int | None, seconds: float | None = None, wish: Wish | None = None
+    resume: int | None,
+    seconds: float | None = None,
+    wish: Wish | None = None,
+    ttl: float | None = None,
+    reserve: float = 0.0,
 ) -> Call[Held]:
     """The call that begins a session within some seconds. Each reply says until when it lasts."""
     parameters = _given(
         resume=resume, timeout_ms=None if seconds is None else daemon_timeout_ms(seconds)
     )
+    if ttl is not None and resume is None:
+        parameters |= {"ttl_ms": round(ttl * 1000), "reserve_ms": int(reserve * 1000)}
     if wish is not None:
         file = wish.file and resume is None
         process, holders = wire(wish.process), None if wish.holders == 1 else wish.holders

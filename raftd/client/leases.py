@@ -27,6 +27,8 @@ from raftd.client.values import Held
 from raftd.errors import Busy, CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
 
 REVOKE_TIMEOUT_S = 1.0
+SESSION_TTL_S = 15.0
+MIN_TTL_S, MAX_TTL_S = 1.0, 60.0
 RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
 LOOK_S = 1.0
@@ -35,6 +37,11 @@ LOOK_S = 1.0
 
 def boot_time() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def tick(ttl: float) -> float:
+    """One second, or less in proportion if the TTL is shorter than usual, as in the daemon."""
+    return min(1.0, ttl / SESSION_TTL_S)
 
 
 class AsyncLease:
@@ -97,18 +104,19 @@ class AsyncSession:
     async def open(
         cls,
         pool: Pool,
-        reserve: float,
+        reserve: float | None,
         timeout: float | None,
         wish: Wish | None = None,
         resume: int | None = None,
+        ttl: float | None = None,
     ) -> Self:
-        """Begin a session, or `resume` the one with this lease. Raises CallFailed."""
-        if not 0 <= reserve <= MAX_RESERVE_S:
-            raise ValueError(f"reserve is 0 to {MAX_RESERVE_S:g} seconds, not {reserve!r}")
+        """Begin a session, or `resume` the one with this lease, which keeps its TTL. Raises
+        CallFailed."""
+        reserve = _checked_reserve(reserve, ttl)
         seconds = pool.timeout if timeout is None else timeout
         deadline = pool.deadline(seconds)
         while True:
-            call = calls.session(resume, deadline.left(), wish)
+            call = calls.session(resume, deadline.left(), wish, ttl, reserve)
             connection = await pool.stream(call, deadline)
             try:
                 reply = await connection.receive(deadline)
@@ -132,6 +140,14 @@ class AsyncSession:
         return self._held.id
 
     @property
+    def ttl(self) -> float:
+        return self._held.ttl
+
+    @property
+    def _look_s(self) -> float:
+        return LOOK_S * tick(self.ttl)
+
+    @property
     def until(self) -> float:
         self._take_news()
         return self._held.until
@@ -144,12 +160,12 @@ class AsyncSession:
         self._take_news()
         if self._is_cut:
             await self._listen(0)
-        end = time.monotonic() + LOOK_S
+        end = time.monotonic() + self._look_s
         while self._is_behind and (left := end - time.monotonic()) > 0:
             await self._listen(left)
         remaining = self.remaining
         if self._lost is None and remaining <= self._reserve:
-            self._lost = f"raftd could not keep it alive for {self._held.ttl - self._reserve:g} s"
+            self._lost = f"raftd could not keep it alive for {self._held.ttl - self._reserve:.3g} s"
         if self._lost is not None:
             raise SessionLost(self.id, self._lost)
 
@@ -157,7 +173,7 @@ class AsyncSession:
         end = math.inf if seconds is None else time.monotonic() + seconds
         await self.check()
         while (left := end - time.monotonic()) > 0:
-            await self._listen(min(left, LOOK_S, max(0.0, self.remaining - self._reserve)))
+            await self._listen(min(left, self._look_s, max(0.0, self.remaining - self._reserve)))
             await self.check()
 
     async def aclose(self) -> None:
@@ -210,7 +226,7 @@ class AsyncSession:
         """Ask a daemon that was restarted to keep the same lease alive. It answers later."""
         await self._connection.aclose()
         call = calls.session(self.id, wish=self._wish)
-        self._connection = await self._pool.begin(call, self._pool.deadline(LOOK_S))
+        self._connection = await self._pool.begin(call, self._pool.deadline(self._look_s))
         self._is_cut = False
 
     def _take(self, reply: Reply) -> None:
@@ -231,6 +247,19 @@ class AsyncSession:
         self._is_cut = True
         self._is_behind = False
         self._held = replace(self._held, until=min(self._held.until, boot_time()))
+
+
+def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
+    """Raises ValueError."""
+    if ttl is not None and not MIN_TTL_S <= ttl <= MAX_TTL_S:
+        raise ValueError(f"ttl is {MIN_TTL_S:g} to {MAX_TTL_S:g} seconds, not {ttl!r}")
+    if reserve is None:
+        return RESERVE_S * tick(ttl or SESSION_TTL_S)
+    if ttl is None and not 0 <= reserve <= MAX_RESERVE_S:
+        raise ValueError(f"reserve is 0 to {MAX_RESERVE_S:g} seconds, not {reserve!r}")
+    if ttl is not None and not 0 <= reserve < ttl:
+        raise ValueError(f"reserve is from 0 to less than ttl, {ttl:g} seconds, not {reserve!r}")
+    return reserve
 
 
 async def _give_back(pool: Pool, lease: int, owner: int) -> None:

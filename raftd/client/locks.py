@@ -37,11 +37,12 @@ class AsyncLock(AsyncSession):
         name: Text,
         holders: int,
         wait: float | None,
-        reserve: float,
+        reserve: float | None,
         timeout: float | None,
+        ttl: float | None = None,
     ) -> Self:
         """Raises CallFailed, and so TimedOut if others have it for longer than `wait` seconds."""
-        lock = await cls.open(pool, reserve, timeout, Wish(name, this_process(), holders))
+        lock = await cls.open(pool, reserve, timeout, Wish(name, this_process(), holders), ttl=ttl)
         is_held = False
         try:
             is_held = await lock.acquire(wait)

@@ -8,7 +8,7 @@ from typing import Self
 
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
-from raftd.client.leases import RESERVE_S, AsyncLease, AsyncSession
+from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
 from raftd.client.paging import Keys, Past
 from raftd.client.pool import Pool
@@ -147,14 +147,24 @@ class Client:
         """Make a lease for `ttl` seconds. Less than the cluster's least becomes that."""
         return Lease(AsyncLease(self._pool, run(self._pool.do(calls.grant(ttl), timeout))))
 
-    def session(self, *, reserve: float = RESERVE_S, timeout: float | None = None) -> Session:
+    def session(
+        self,
+        *,
+        ttl: float | None = None,
+        reserve: float | None = None,
+        timeout: float | None = None,
+    ) -> Session:
         """Begin a session: a lease that the daemon keeps alive as long as this program runs.
 
-        `reserve` is the number of seconds that the program needs to stop its work, at most 10. It
-        gets SessionLost so long before the session is over. With more than 5, an election can be
-        enough for that.
+        `reserve` is the number of seconds that the program needs to stop its work: 1 by default, at
+        most 10. It gets SessionLost so long before the session is over. With more than 5, an
+        election can be enough for that.
+
+        `ttl` is how long the session outlasts a failure of this host: 1 to 60 seconds instead of
+        15. Then `reserve` may be anything that an election cannot use up; otherwise this raises
+        Invalid. Its default shrinks in proportion to a shorter `ttl`.
         """
-        return Session(run(AsyncSession.open(self._pool, reserve, timeout)))
+        return Session(run(AsyncSession.open(self._pool, reserve, timeout, ttl=ttl)))
 
     def lock(
         self,
@@ -162,7 +172,8 @@ class Client:
         *,
         holders: int = 1,
         wait: float | None = None,
-        reserve: float = RESERVE_S,
+        ttl: float | None = None,
+        reserve: float | None = None,
         timeout: float | None = None,
     ) -> Lock:
         """Wait until this program has the lock `name`. Only one in the cluster can have it, or so
@@ -171,7 +182,7 @@ class Client:
         Raises TimedOut if it has not got it after `wait` seconds; with 0, if it is not free now.
         The other arguments are those of `session`.
         """
-        return Lock(run(AsyncLock.take(self._pool, name, holders, wait, reserve, timeout)))
+        return Lock(run(AsyncLock.take(self._pool, name, holders, wait, reserve, timeout, ttl)))
 
     def close(self) -> None:
         """Close the connections of calls that are over. Watches and sessions go on."""

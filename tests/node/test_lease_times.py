@@ -95,3 +95,27 @@ def test_a_long_lease_that_is_kept_alive_before_the_first_look_is_new() -> None:
     times.renew([2], 100.0)
     times.learn(found(LONG), 101.0)
     assert times.ages(160.0) == [(LONG, 60_000)]
+
+
+BRIEF = Lease(3, 3, 1500, 0, "", "n1", 0)
+
+
+def test_a_standstill_shorter_than_two_seconds_does_not_end_a_lease_of_less() -> None:
+    times = counting(BRIEF)
+    assert not times.overdue(101.9), "its keep-alives wait in the sockets"
+
+
+def test_leases_end_although_every_look_is_late() -> None:
+    times = counting(BRIEF, SHORT)
+    ends = {each.id: 0.0 for each in (BRIEF, SHORT)}
+    for look in range(1, 50):
+        for lease in times.overdue(100 + look / 4):
+            ends[lease.id] = ends[lease.id] or look / 4
+    assert ends == {BRIEF.id: 4.5, SHORT.id: 11.25}
+
+
+def test_one_short_lease_does_not_have_thousands_read_more_often() -> None:
+    assert counting(BRIEF, SHORT).may_learn(100.1)
+    times = counting(BRIEF, *(msgspec.structs.replace(SHORT, id=id_) for id_ in range(10, 3000)))
+    assert not times.may_learn(100.9)
+    assert times.may_learn(101.0)

@@ -54,6 +54,9 @@ class WatchedLeases(Leases):
 
     least_ttl_ms = 1
 
+    def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
+        """Leases that an election outlasts must be safe, too."""
+
     def __init__(self, locks: Locks, process: Process) -> None:
         clock, world = process.host.lease_clock, process.world
         super().__init__(process.node, Store(process.node), lambda: clock.local(world.now))

@@ -15,6 +15,7 @@ from raftd.api import leases as api
 from raftd.api.locks import Locks
 from raftd.api.sessions import Held, Place, Session
 from raftd.errors import LeaseLost, NoQuorum
+from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes
 from raftd.node.requests.leases import Leases
 from raftd.raft.state import LEADER
@@ -128,10 +129,10 @@ def new_leader_gives_no_time(patches: Patches) -> None:
     story=stories.fast_leader,
 )
 def no_margin(patches: Patches) -> None:
-    def is_over(self: LeaseTimes, lease: Lease, now: float) -> bool:
-        return now - self._renewed[lease.id] > lease.ttl_ms / 1000
+    def end(self: LeaseTimes, lease: Lease) -> float:
+        return self._renewed[lease.id] + lease.ttl_ms / 1000
 
-    patches.set(LeaseTimes, "_is_over", is_over)
+    patches.set(LeaseTimes, "_end", end)
 
 
 @mutation(
@@ -156,7 +157,32 @@ def end_is_forwarded(patches: Patches) -> None:
     original_apply = patches.set(tables, "apply", apply)
 
 
+@mutation("short leases have no margin", story=stories.short_leases_and_a_fast_leader)
+def no_margin_for_short_leases(patches: Patches) -> None:
+    patches.set(lease_times, "MARGIN_PART", math.inf)
+
+
+@mutation("short leases have a margin of a second", story=stories.short_lock_of_a_dead_host)
+def margin_does_not_scale(patches: Patches) -> None:
+    patches.set(lease_times, "MARGIN_PART", 1)
+
+
+@mutation("the leader looks at short leases once a second", story=stories.short_lock_of_a_dead_host)
+def looks_do_not_scale(patches: Patches) -> None:
+    async def pause(self: Leases) -> None:
+        await trio.sleep(1)
+
+    patches.set(Leases, "_pause", pause)
+
+
 # ---- the holder's node
+
+
+@mutation(
+    "short sessions are kept alive once a second", story=stories.short_session_and_failing_leaders
+)
+def keep_alives_do_not_scale(patches: Patches) -> None:
+    patches.set(api, "tick", lambda ttl_ms: 1.0)
 
 
 @mutation("a lease is counted from the arrival of the answer", story=stories.slow_answers)

@@ -11,7 +11,6 @@ from types import ModuleType
 
 import msgspec
 
-from raftd.api import leases as sessions
 from raftd.api import watches
 from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
@@ -51,7 +50,7 @@ FAULTS = (
 """Kinds that `_rates` chooses from."""
 WRONG_CLOCKS = {"clock rate", "old leader"}
 LEASE_INTERVAL = 0.2
-"""Seconds between two looks of the leader, and two messages to it."""
+"""Seconds between two looks of the leader, and two messages to it. Short leases need less."""
 LEASE_MARGIN = 0.02
 """Seconds. It is small, so that nothing hides behind it."""
 
@@ -137,7 +136,7 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def _of_leases(self) -> list[tuple[ModuleType, str, float]]:
         return [
-            (sessions, "INTERVAL", LEASE_INTERVAL),
+            (lease_times, "TICK", LEASE_INTERVAL),
             (leases, "LOOK_INTERVAL", LEASE_INTERVAL),
             (lease_times, "STANDSTILL", 2 * LEASE_INTERVAL),
             (lease_times, "MARGIN", LEASE_MARGIN),

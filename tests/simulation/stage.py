@@ -53,11 +53,14 @@ PLAN = Plan(
     batch_bytes=1 << 18,
     most_calls=64,
 )
+SETTINGS: dict[Story, Settings] = {}
+"""Of the stories that need other timeouts."""
 
 
 def play(story: Story, seed: int = 0) -> World:
     """Return a world whose `run` plays the story. The seed chooses the leader and the delays."""
-    world = World(msgspec.structs.replace(PLAN, seed=seed))
+    settings = SETTINGS.get(story, PLAN.settings)
+    world = World(msgspec.structs.replace(PLAN, seed=seed, settings=settings))
     world.script = partial(story, Stage(world))
     return world
 
@@ -150,7 +153,7 @@ class Stage:
                 self._locks.promise(process, held)
 
     async def session(
-        self, process: Process, *, resume: int | None = None, lock: bytes = b""
+        self, process: Process, *, resume: int | None = None, lock: bytes = b"", ttl: int = 15
     ) -> Session:
         """Its client never hangs up. Raises CallFailed."""
         node, leases = process.node, self._locks.leases(process)
@@ -159,7 +162,7 @@ class Stage:
         async def connect() -> None:
             locks = Locks(node, Store(node), Watches(node))
             async with leases.session(
-                uid=1, resume=resume, timeout=TIMEOUT, has_left=lambda: False
+                uid=1, resume=resume, ttl_ms=ttl * 1000, timeout=TIMEOUT, has_left=lambda: False
             ) as session:
                 self._locks.promise(process, session.held)
                 opened.set(session)

@@ -12,11 +12,12 @@ from functools import partial
 import trio
 
 from raftd.errors import LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.raft.state import Settings
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Put, decode_result, encode
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.simulation.process import Process
-from tests.simulation.stage import TIMEOUT, Stage, Story
+from tests.simulation.stage import SETTINGS, TIMEOUT, Stage, Story
 from tests.simulation.violation import Violation
 
 ALL: dict[str, Story] = {}
@@ -166,6 +167,71 @@ async def waiter_without_a_key(stage: Stage) -> None:
     told = [each.id for each in (first, second) if each.place and each.place.before == 0]
     if told != [second.id]:
         raise Violation("one holder", f"the sessions {told} were told that they have the lock")
+
+
+# ---- leases of 2 s, with the timeouts for a LAN
+
+
+def lan_story(function: Story) -> Story:
+    SETTINGS[function] = Settings(election_timeout=(0.2, 0.4), heartbeat_interval=0.05)
+    return story(function)
+
+
+@lan_story
+async def short_session_and_failing_leaders(stage: Stage) -> None:
+    """The holder never has to stop. Its node has a usual session, too."""
+    _, holder, other = await stage.nodes()
+    await stage.session(holder)
+    session = await stage.session(holder, ttl=2)
+
+    async def rely(seconds: float) -> None:
+        for _ in range(int(seconds / 0.02)):
+            await trio.sleep(0.02)
+            left = session.until_ms / 1000 - holder.host.lease_clock.local(stage.world.now)
+            if left < 0.8:
+                raise Violation("a live holder keeps its lease", f"only {left:.3f} s are left")
+
+    for number in range(5):
+        if await stage.leader() is holder:
+            await stage.hand_over(other)
+        await rely(0.5 + 0.2 * number)
+        stage.cut_off(await stage.leader())
+        await rely(1)
+        stage.heal()
+        await rely(0.5)
+
+
+@lan_story
+async def short_lock_of_a_dead_host(stage: Stage) -> None:
+    """The next one gets the lock in time, also if the holder was the leader."""
+    for number, bound in ((1, 2.5), (0, 3.2)) * 2:
+        nodes = await stage.nodes()
+        lock = b"lock %f" % stage.world.now
+        held = await stage.session(nodes[number], lock=lock, ttl=2)
+        await stage.until(partial(getattr, held, "place"))
+        waiting = await stage.session(nodes[2], lock=lock, ttl=2)
+        await trio.sleep(1.1)
+        stage.cut_off(nodes[number])
+        await trio.sleep(bound)
+        if waiting.place is None or waiting.place.before:
+            raise Violation("dead leases end", f"nobody has the lock after {bound} s")
+        stage.heal()
+        await trio.sleep(1)
+
+
+@lan_story
+async def short_leases_and_a_fast_leader(stage: Stage) -> None:
+    """Its clock is 8 % fast, which the margin covers. It also stands still for a moment."""
+    leader, holder, _ = await stage.nodes()
+    stage.world.nemesis.run_clock(leader.host, 1.08)
+    leases = [await stage.grant(holder, ttl=2) for _ in range(16)]
+    await trio.sleep(0.5)
+    for lease in leases:
+        await stage.keep_alive(holder, lease)
+    leader.stop()
+    await trio.sleep(0.1)
+    leader.resume()
+    await stage.ended(*leases)
 
 
 # ---- writes

@@ -69,13 +69,15 @@ class FakeLeases:
         *,
         uid: int,
         resume: int | None = None,
+        ttl_ms: int | None = None,
+        reserve_ms: int = 0,
         timeout: float,
         has_left: Callable[[], bool],
         keep: bool = False,
         with_file: bool = False,
     ) -> AsyncIterator[Session]:
         if resume is None:
-            held = await self.grant(SESSION_TTL_MS, uid=uid, timeout=timeout)
+            held = await self.grant(ttl_ms or SESSION_TTL_MS, uid=uid, timeout=timeout)
         else:
             held = await self.keep_alive(resume, uid=uid, timeout=timeout)
         session = self.sessions[held.id] = Session(held)

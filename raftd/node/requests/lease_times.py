@@ -15,17 +15,28 @@ LONG_TTL_MS = 60_000
 """A lease with a longer TTL is a long lease. Changes of leader do not start its time again."""
 CLOCK_ERROR = 0.01
 """By so much may the leader's clock be faster than the holder's."""
+TICK = 1.0
+TICKS_IN_TTL = 15
 MARGIN = 1.0
-"""Seconds that the leader waits in any case."""
+MARGIN_PART = 7
+"""The leader waits for MARGIN seconds more in any case, or for this part of a shorter TTL."""
 STANDSTILL = 2.0
 """If the last look was more seconds ago, the process stood still. Keep-alives may wait in its
 sockets."""
+LEARNED_A_SECOND = 1000
+"""Leases. If there are more, they are read only once a second, however short one of them is."""
 AGE_INTERVAL = 60.0
 """Seconds after which the ages of long leases are written down again."""
 
 
 def is_long(lease: Lease) -> bool:
     return lease.ttl_ms > LONG_TTL_MS
+
+
+def tick(ttl_ms: float) -> float:
+    """The seconds between two looks at a lease, by its node and by the leader: one, or less with a
+    TTL under 15 s."""
+    return min(TICK, ttl_ms / 1000 / TICKS_IN_TTL)
 
 
 class LeaseTimes:
@@ -38,14 +49,25 @@ class LeaseTimes:
         """When the time of each lease began."""
         self._ends: dict[int, int] = {}
         """Leases whose end is in the log, and the index of that entry."""
+        self.tick = TICK
+        """That of the shortest lease. The next look is due after so many seconds."""
+        self._learned = -math.inf
+        self._first_end = -math.inf
+        """No lease is over before this time."""
         self._looked = -math.inf
         self._aged = now
+
+    def may_learn(self, now: float) -> bool:
+        """Whether it is time to read all leases again."""
+        return now >= self._learned + min(TICK, len(self._leases) / LEARNED_A_SECOND)
 
     def learn(self, found: LeasesFound, now: float) -> None:
         """All leases, as they are now in this node's state."""
         known, renewed = self._leases, self._renewed
         self.applied_index = found.applied_index
         self._leases = {lease.id: lease for lease in found.leases}
+        self.tick = tick(min((lease.ttl_ms for lease in found.leases), default=math.inf))
+        self._learned, self._first_end = now, -math.inf
         self._renewed = {}
         for lease in found.leases:
             began = renewed.get(lease.id, -math.inf)
@@ -74,22 +96,30 @@ class LeaseTimes:
         return max((self._ends.get(id_, 0) for id_ in ids), default=0)
 
     def overdue(self, now: float) -> list[Lease]:
-        """The leases whose time is over. Call it once a second."""
-        stood_still = now - self._looked > STANDSTILL
-        self._looked = now
-        if stood_still:
+        """The leases whose time is over. Call it once a `tick`."""
+        gap, self._looked = now - self._looked, now
+        if gap > STANDSTILL:
             short = (id_ for id_, lease in self._leases.items() if not is_long(lease))
             self._renewed |= dict.fromkeys(short, now)
             return []
-        return [
-            lease
-            for id_, lease in self._leases.items()
-            if self._is_over(lease, now) and id_ not in self._ends
-        ]
+        if gap > 2 * self.tick:
+            self._discount(gap, now)
+        if now <= self._first_end:
+            return []
+        ends = {id_: self._end(each) for id_, each in self._leases.items() if id_ not in self._ends}
+        self._first_end = min(ends.values(), default=math.inf)
+        return [self._leases[id_] for id_, end in ends.items() if now > end]
 
-    def _is_over(self, lease: Lease, now: float) -> bool:
-        wait = lease.ttl_ms / 1000 * (1 + CLOCK_ERROR) + MARGIN
-        return now - self._renewed[lease.id] > wait
+    def _discount(self, gap: float, now: float) -> None:
+        """A gap of more than two ticks is a standstill for a lease, and counts as one tick. A busy
+        host has many such gaps: if each gave the full time again, the lease would never end."""
+        for id_, lease in self._leases.items():
+            if gap > 2 * (one := tick(lease.ttl_ms)):
+                self._renewed[id_] = min(now, self._renewed[id_] + gap - one)
+
+    def _end(self, lease: Lease) -> float:
+        ttl = lease.ttl_ms / 1000
+        return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + min(MARGIN, ttl / MARGIN_PART)
 
     def ending(self, leases: Iterable[Lease], index: int) -> None:
         """The entry `index` ends these leases."""

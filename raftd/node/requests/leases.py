@@ -5,7 +5,8 @@ again. It forgets all times when it stops leading. So a lease can last longer th
 never shorter:
 
 * A holder relies on its lease for one TTL after it *sent* the newest keep-alive that was answered.
-  The leader counts from when it *received* that, and waits for 1 % and 1 s more.
+  The leader counts from when it *received* that, and waits for 1 % and 1 s more. With a TTL under
+  7 s, that second shrinks in proportion.
 * The leader answers when a majority has confirmed, after the keep-alive came, that it still leads.
   So every later leader begins to count after that.
 * The entry that ends a lease only has an effect in the term of the leader that proposed it.
@@ -42,7 +43,7 @@ from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse, Read
 T = TypeVar("T")
 
 LOOK_INTERVAL = 1.0
-"""Seconds between two looks at whose time is over."""
+"""Seconds between two looks at whose time is over, at most."""
 MAX_IN_ENTRY = 1000
 """The most leases in one entry."""
 MAX_ENDED = 2000
@@ -76,11 +77,20 @@ class Leases:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(LOOK_INTERVAL)
+            await self._pause()
             times = self._count()
             if times is not None:
                 with suppress(CallFailed, algorithm.Busy):  # the next look tries again
                     await self._look(times)
+
+    async def _pause(self) -> None:
+        """Wait for the next look. A new leader begins to count as soon as it may. Short election
+        timeouts allow short leases, so it also looks for new ones more often."""
+        seconds = min(LOOK_INTERVAL, self._core.settings.raft.election_timeout[1] / 2)
+        with trio.move_on_after(min(seconds, self._times.tick) if self._times else seconds):
+            await self._core.roles_changed.park()
+            if self._state.role is LEADER:
+                await self._applier.when_applied(self._state.term_start_index)
 
     def _count(self) -> LeaseTimes | None:
         """Return what is known in this term; `None` if this node may not count."""
@@ -95,7 +105,8 @@ class Leases:
 
     async def _look(self, times: LeaseTimes) -> None:
         """End what is overdue. As long as nothing is applied, the leases are known already."""
-        if self._applier.applied_index != times.applied_index:
+        has_changed = self._applier.applied_index != times.applied_index
+        if has_changed and times.may_learn(trio.current_time()):
             found = await self._find(None)
             if self._count() is not times:
                 return

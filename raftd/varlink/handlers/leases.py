@@ -66,6 +66,8 @@ class Leases:
         process: bytes | None,
         file: bool | None,
         keep: bool | None,
+        ttl_ms: int | None,
+        reserve_ms: int | None,
         timeout_ms: int | None,
     ) -> Reply:
         """A client that does not read the replies may still rely on its session."""
@@ -82,6 +84,8 @@ class Leases:
         async with self._leases.session(
             uid=call.uid,
             resume=resume,
+            ttl_ms=ttl_ms,
+            reserve_ms=reserve_ms or 0,
             timeout=timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS),
             has_left=call.has_left,
             keep=keep is True,
