@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import ipaddress
 import os
+import re
 import socket
 import struct
 from collections.abc import Iterator
@@ -26,7 +27,8 @@ _LINK = struct.Struct("=BxHiII")  # family, hardware, index, flags, changed flag
 _ADDRESS = struct.Struct("=BBBBi")  # family, prefix length, flags, scope, index
 _ATTRIBUTE = struct.Struct("=HH")  # length, type
 _STATUS = struct.Struct("=i")
-_LINK_MAC, _LINK_NAME = 1, 3
+_LINK_MAC, _LINK_NAME, _LINK_FAMILIES = 1, 3, 26
+_IPV6_SETTINGS = 2
 _PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
 _UP_AND_RUNNING = 0x1 | 0x40
 _NO_DETECTION = 0x2
@@ -43,6 +45,8 @@ class Link(NamedTuple):
     is_up: bool
     """It is switched on, and its cable or whatever it has instead works."""
     mac: bytes
+    is_router: bool = False
+    """It forwards IPv6 packets."""
 
 
 class Assigned(NamedTuple):
@@ -107,7 +111,7 @@ class Kernel:
                 peer = ipaddress.ip_address(attributes[_PEER])
                 ip = ipaddress.ip_address(attributes.get(_LOCAL, attributes[_PEER]))
                 network = ipaddress.ip_network((peer, length), strict=False)
-                found.append(Assigned(ip, network, index, attributes.get(_MADE_BY) == _US))
+                found.append(Assigned(ip, network, index, _is_ours(attributes)))
         return found
 
     def add(self, ip: Address, index: int, length: int) -> bool:
@@ -141,6 +145,7 @@ class Kernel:
                 attributes[_LINK_NAME].rstrip(b"\0").decode(errors="replace"),
                 flags & _UP_AND_RUNNING == _UP_AND_RUNNING,
                 attributes.get(_LINK_MAC, b""),
+                _forwards(attributes.get(_LINK_FAMILIES, b"")),
             )
 
     def _request(self, kind: int, flags: int, body: bytes) -> list[bytes]:
@@ -160,6 +165,24 @@ class Kernel:
                         raise OSError(-status, os.strerror(-status))
                     return answers
                 answers.append(body)
+
+
+def _forwards(families: bytes) -> bool:
+    """This is the first of a link's IPv6 settings. The service's sandbox hides /proc/sys."""
+    ipv6 = dict(_attributes(families, 0)).get(socket.AF_INET6, b"")
+    return any(dict(_attributes(ipv6, 0)).get(_IPV6_SETTINGS, b"")[:4])
+
+
+def _is_ours(attributes: dict[int, bytes]) -> bool:
+    """If the kernel is too old to keep the mark, the short lifetime has to tell."""
+    if _MADE_BY in attributes or _LIFETIMES not in attributes or _keeps_marks():
+        return attributes.get(_MADE_BY) == _US
+    valid_s: int = struct.unpack_from("=II", attributes[_LIFETIMES])[1]
+    return valid_s <= LIFETIME_S
+
+
+def _keeps_marks() -> bool:
+    return [*map(int, re.findall(r"\d+", os.uname().release)[:2])] >= [5, 18]
 
 
 def _floating(ip: Address, index: int, length: int) -> bytes:

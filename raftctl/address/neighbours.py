@@ -19,7 +19,7 @@ _ARP_PROTOCOL = 0x0806
 _REQUEST, _REPLY = 1, 2
 _ICMP = struct.Struct("!BBHI16sBB6s")
 _SOLICITATION, _ADVERTISEMENT = 135, 136
-_OVERRIDE = 0x20000000
+_ROUTER, _OVERRIDE = 0x80000000, 0x20000000
 _SENDERS_MAC, _TARGETS_MAC = 1, 2
 _SOLICITED_NODE = int(ipaddress.IPv6Address("ff02::1:ff00:0"))
 _SO_ATTACH_FILTER, _ICMPV6_FILTER = 26, 1
@@ -108,9 +108,12 @@ def _open_arp(ip: Address, link: Link) -> socket.socket:
 
 
 def icmp_packets(ip: Address, link: Link) -> Packets:
-    """An advertisement to all, and a question. The kernel fills in the checksums."""
+    """An advertisement to all, and a question. The kernel fills in the checksums.
+
+    A router must say that it is one, or its neighbours delete their routes (RFC 4861, 7.2.5)."""
+    flags = _OVERRIDE | (_ROUTER if link.is_router else 0)
     asked = str(ipaddress.IPv6Address(_SOLICITED_NODE | int(ip) & 0xFFFFFF))
-    told = _ICMP.pack(_ADVERTISEMENT, 0, 0, _OVERRIDE, ip.packed, _TARGETS_MAC, 1, link.mac)
+    told = _ICMP.pack(_ADVERTISEMENT, 0, 0, flags, ip.packed, _TARGETS_MAC, 1, link.mac)
     question = _ICMP.pack(_SOLICITATION, 0, 0, 0, ip.packed, _SENDERS_MAC, 1, link.mac)
     return [(told, ("ff02::1", 0)), (question, (asked, 0))]
 
