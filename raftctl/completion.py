@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from binascii import Error, a2b_base64, b2a_base64
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -87,7 +88,15 @@ def _completed(
         return []  # a message would appear in the user's command line
     from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
 
-    return [CompletionItem(word) for word in found if word.startswith(start)]
+    return [CompletionItem(word) for word in found if _can_offer(word, start)]
+
+
+def _can_offer(word: str, start: str) -> bool:
+    """Quoting does not protect every word. One that begins with "-" would be an option, shells
+    leave a first "~" or "=" to expand, and between backticks they remove a level of backslashes."""
+    if not word.startswith(start) or not word.isprintable() or (not start and word[:1] in "-~="):
+        return False
+    return not re.search(r"[`\ufffd]|\\(?!\w)", word[len(start) :])
 
 
 def _members(session: Session, _start: str) -> list[str]:
@@ -104,8 +113,7 @@ def _keys(session: Session, start: str) -> list[str]:
     }
     items = session.call(f"{KV}.Range", parameters)["items"]
     texts = (a2b_base64(item["key"]).decode(errors="replace") for item in items)
-    found = dict.fromkeys(_to_next_slash(text, len(start)) for text in texts)
-    return [text for text in found if text.isprintable() and "\ufffd" not in text]
+    return list(dict.fromkeys(_to_next_slash(text, len(start)) for text in texts))
 
 
 def _locks(session: Session, _start: str) -> list[str]:
@@ -113,8 +121,7 @@ def _locks(session: Session, _start: str) -> list[str]:
     claims = session.call(f"{LEASES}.Locks", parameters)["claims"]
     names = (a2b_base64(each["lock"]).decode(errors="replace") for each in claims)
     # Those of raftd itself are not for people, who see them in `raftctl units`.
-    shown = (name for name in dict.fromkeys(names) if not name.startswith("raftd/"))
-    return [name for name in shown if name.isprintable() and "\ufffd" not in name]
+    return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
 
 
 def _jobs(session: Session, start: str) -> list[str]:

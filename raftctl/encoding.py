@@ -87,4 +87,5 @@ def item_json(item: Item, *, base64: bool, keys_only: bool = False) -> dict[str,
     key = fields("key", from_wire(item["key"]), base64=base64)
     rest = {} if keys_only else fields("value", from_wire(item["value"]), base64=base64)
     numbers = {name: item.get(name) for name in ("created", "modified", "version", "lease")}
+    numbers["revision"] = item["modified"]  # its first name, which scripts use
     return {**key, **rest, **{name: number for name, number in numbers.items() if number}}

@@ -6,6 +6,7 @@ given twice, the last one counts.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
@@ -167,6 +168,13 @@ class Group(_WithGlobalOptions, click.Group):
         kwargs.setdefault("no_args_is_help", False)
         super().__init__(*args, **kwargs)
         self._lazy = lazy or {}
+
+    def main(self, *args: Any, **kwargs: Any) -> Any:
+        if "_RAFTCTL_COMPLETE" in os.environ:
+            from raftctl import shells  # noqa: PLC0415 - only when a shell asks
+
+            shells.register()
+        return super().main(*args, **kwargs)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not args and not self.invoke_without_command and not ctx.resilient_parsing:

@@ -16,6 +16,7 @@ from raftctl.failure import Failure, ReaderGone
 
 _LOOKS = {"good": "32", "bad": "1;31", "strong": "1", "faint": "2", "struck": "2;9"}
 _COLUMNS_ELSEWHERE = 80
+UNLIMITED = sys.maxsize
 
 
 class Symbols(NamedTuple):
@@ -55,7 +56,8 @@ class Printer:
 
     @property
     def columns(self) -> int:
-        return self.size()[0]
+        """A pipe or a file has no right margin: programs expect one row on each line."""
+        return self.size()[0] if self.terminal else UNLIMITED
 
     def size(self) -> tuple[int, int]:
         """The present number of columns and rows."""

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from raftctl import table, units
+from raftctl.printer import UNLIMITED
 from raftctl.table import Cell, Column, Paint, Row
 
 if TYPE_CHECKING:
@@ -128,7 +129,8 @@ def _members(status: Status, width: int, paint: Paint) -> list[str]:
         two,
         [_joined(names, each) for each in (following, log, process)],
     )
-    fitting = (each for each in layouts if all(table.fits(*part, width) for part in each))
+    room = 80 if width == UNLIMITED else width  # scripts count the columns of these tables
+    fitting = (each for each in layouts if all(table.fits(*part, room) for part in each))
     lines = []
     for heads, rows in next(fitting, two):
         lines += ["", *table.render(heads, rows, width, paint)]

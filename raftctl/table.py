@@ -57,6 +57,8 @@ def fields(pairs: Sequence[tuple[str, Cell]], width: int, paint: Paint) -> list[
 
 def wrap(text: str, width: int) -> list[str]:
     """Clean text in lines of at most `width` columns. Words that are too long are broken."""
+    if columns(text) <= width:
+        return [text]
     lines = [""]
     for word in text.split(" "):
         joined = f"{lines[-1]} {word}" if lines[-1] else word

@@ -22,6 +22,12 @@ def readable(data: bytes) -> str:
     return clean(data.decode("utf-8", "surrogateescape").replace("\\", "\\\\"))
 
 
+def document(data: bytes) -> str:
+    """Bytes for a terminal: line ends and tabs stay, and all else is as in `clean`."""
+    text = data.decode("utf-8", "surrogateescape").replace("\r\n", "\n")
+    return "\n".join("\t".join(map(clean, line.split("\t"))) for line in text.split("\n"))
+
+
 def columns(text: str) -> int:
     """The width of clean text on a terminal."""
     if text.isascii():

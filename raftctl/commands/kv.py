@@ -17,6 +17,7 @@ from raftctl.keys import pages
 from raftctl.listing import show
 from raftctl.options import Group, exactly_one, pass_session
 from raftctl.session import Session
+from raftctl.text import document
 from raftd.client.protocol import KV
 
 _STEP = 10_000
@@ -164,17 +165,18 @@ def _write(
 @_key
 @_revision
 @_stale
-@click.option("--raw", is_flag=True, help="Add no newline on a terminal.")
+@click.option("--raw", is_flag=True, help="Byte for byte on a terminal, too.")
 @_base64
 @pass_session
 def get(
     session: Session, key: str, revision: int | None, stale: bool, raw: bool, base64: bool
 ) -> None:
-    """Print the value of KEY, byte for byte.
+    """Print the value of KEY.
 
-    On a terminal, a newline is added if the value does not end with one. The value is the newest
-    one that any node had acknowledged when you asked, except with --stale or --revision. Ends with
-    5 if there is no such key, or if the history does not reach back to that revision.
+    A pipe or a file gets it byte for byte. A terminal gets control characters as \\xNN, and a
+    newline at the end. The value is the newest one that any node had acknowledged when you asked,
+    except with --stale or --revision. Ends with 5 if there is no such key, or if the history does
+    not reach back to that revision.
     """
     parameters = _parameters(session, key, base64) | {"stale": stale} | _at(revision)
     item = session.call(f"{KV}.Get", parameters)["item"]
@@ -183,10 +185,10 @@ def get(
         printer.json(encoding.item_json(item, base64=base64))
     elif base64:
         printer.lines([encoding.wire(encoding.from_wire(item["value"]))])
+    elif raw or not printer.terminal:
+        printer.raw(encoding.from_wire(item["value"]))
     else:
-        value = encoding.from_wire(item["value"])
-        ends = raw or not printer.terminal or value.endswith(b"\n")
-        printer.raw(value if ends else value + b"\n")
+        printer.lines([document(encoding.from_wire(item["value"])).removesuffix("\n")])
 
 
 @kv.command(

@@ -58,7 +58,8 @@ def watch(
     With COMMAND, nothing is shown. COMMAND runs for each key that has changed, one after the other,
     with the new value on its standard input, and with RAFTD_KEY, RAFTD_REVISION and RAFTD_CHANGE
     (new, changed, deleted or current) in its environment. If the history was trimmed and no key is
-    left, it runs once with "trimmed". If it fails, the watch ends with its status.
+    left, it runs once with "trimmed". If it fails, the watch ends with its status. A key with a
+    zero byte is skipped with a warning.
     """
     name = encoding.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
@@ -75,6 +76,8 @@ def watch(
                     session.printer.json(_as_json(change, event, base64=base64))
                 else:
                     session.printer.lines([_line(change, event, base64=base64)])
+            if not command:
+                session.printer.flush()
     except KeyboardInterrupt:
         return  # the normal way to end it
     except errors.NoAnswer as error:
@@ -135,8 +138,13 @@ def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
 
 
 def _run(command: tuple[str, ...], change: Change, event: Event) -> None:
+    key = _bytes(event)
+    if b"\0" in key:
+        sentence = f'skipped "{readable(key)}" of revision {event.revision}'
+        click.echo(f"raftctl: {sentence}: RAFTD_KEY cannot hold a zero byte", err=True)
+        return
     about = {
-        "RAFTD_KEY": event.key,
+        "RAFTD_KEY": os.fsdecode(key),
         "RAFTD_REVISION": str(event.revision),
         "RAFTD_CHANGE": _change(change, event),
     }

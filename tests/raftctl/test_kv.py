@@ -77,7 +77,7 @@ def test_keys_and_values_can_be_given_and_printed_in_base64(
     assert raftctl("kv", "get", "--base64", base64(b"app/mode")).text == base64(b"blue") + "\n"
     found = json.loads(raftctl("kv", "get", "--base64", "-o", "json", base64(b"app/mode")).out)
     expected = {"key_base64": base64(b"app/mode"), "value_base64": base64(b"blue")}
-    assert found == expected | {"created": 7, "modified": 42, "version": 2}
+    assert found == expected | {"created": 7, "modified": 42, "version": 2, "revision": 42}
     assert raftctl("kv", "range", "--base64", "--keys-only").text == "YXBwLzE=\nYXBwLzI=\n"
 
 
@@ -91,7 +91,9 @@ def test_invalid_base64_is_a_usage_error(daemon: FakeDaemon, raftctl: Raftctl, w
 def test_get_prints_the_bytes_as_they_are(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Get"] = {"item": canned.item(b"k", _ALL_BYTES)}
     assert raftctl("kv", "get", "k").out == _ALL_BYTES
-    assert raftctl("kv", "get", "k", terminal=True).out == _ALL_BYTES + b"\n"
+    shown = raftctl("kv", "get", "k", terminal=True).text
+    assert [char for char in shown if not char.isprintable()] == ["\t", "\n", "\n"]
+    assert "\\x1b" in shown
     assert raftctl("kv", "get", "k", "--raw", terminal=True).out == _ALL_BYTES
     daemon.answers["Get"] = {"item": canned.item(b"k", b"line\n")}
     assert raftctl("kv", "get", "k", terminal=True).out == b"line\n", "it ends already"
@@ -101,12 +103,25 @@ def test_get_prints_the_bytes_as_they_are(daemon: FakeDaemon, raftctl: Raftctl) 
     assert daemon.asked("Get")[-1] == asked | {"stale": True}
 
 
+def test_a_table_in_a_pipe_has_one_line_for_each_row(daemon, raftctl):
+    items = [canned.item(b"a", b"x" * 200), canned.item(b"b\nc", b"y\nz")]
+    daemon.answers["Range"] = {"items": items, "more": False}
+    rows = [line.split() for line in raftctl("kv", "range").text.splitlines()[1:]]
+    assert rows == [["42", "a", "x" * 200], ["42", "b\\x0ac", "y\\x0az"]]
+    assert raftctl("members", columns=20).text == raftctl("members", columns=200).text
+
+
 def test_json_has_text_where_it_is_text(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Get"] = {"item": canned.item("ключ\x7f\x1b".encode(), b"\xff\0")}
     result = raftctl("kv", "get", "k", "-o", "json")
     assert all(0x20 <= byte < 0x7F for byte in result.out[:-1])
     expected = {"key": "ключ\x7f\x1b", "value_base64": "/wA="}
-    assert json.loads(result.out) == expected | {"created": 7, "modified": 42, "version": 2}
+    assert json.loads(result.out) == expected | {
+        "created": 7,
+        "modified": 42,
+        "version": 2,
+        "revision": 42,
+    }
 
 
 def test_delete_prints_the_revision(daemon: FakeDaemon, raftctl: Raftctl) -> None:

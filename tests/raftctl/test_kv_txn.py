@@ -85,7 +85,7 @@ def test_what_was_read_is_shown(daemon: FakeDaemon, raftctl: Raftctl) -> None:
         "revision 44\nREVISION  KEY  VALUE\n      42  k    v\n      42  k    v\n"
     )
     answer = json.loads(raftctl("kv", "txn", "--get", "k", "-o", "json").out)
-    item = {"key": "k", "value": "v", "created": 7, "modified": 42, "version": 2}
+    item = {"key": "k", "value": "v", "created": 7, "modified": 42, "version": 2, "revision": 42}
     assert answer["results"][0] == NOTHING | {"items": [item]}
     assert answer["results"][2]["txn"]["results"][0]["items"] == [item]
 

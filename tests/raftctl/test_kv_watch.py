@@ -30,7 +30,8 @@ def socket() -> Iterator[Path]:
 @contextmanager
 def watching(socket: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     command = [sys.executable, "-m", "raftctl", "--socket", str(socket), "kv", "watch", *arguments]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=dict(os.environ)) as run:
+    buffered = os.environ | {"PYTHONUNBUFFERED": ""}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=buffered) as run:
         try:
             yield run
         finally:
@@ -67,6 +68,15 @@ def test_each_change_is_a_line(socket: Path) -> None:
         (second, "changed", "app/mode"),
         (third, "deleted", "app/mode"),
     ]
+
+
+def test_a_key_with_a_zero_byte_does_not_end_the_watch(socket, capfd):
+    with Client(socket, timeout=20) as client:
+        first = client.put("zero/a\0b", "x").revision
+        client.put("zero/$(c) d", "y")
+    with watching(socket, "zero/", "--from", str(first), "--", "printenv", "RAFTD_KEY") as run:
+        assert lines(run, 1) == ["zero/$(c) d"]
+    assert f'skipped "zero/a\\x00b" of revision {first}' in capfd.readouterr().err
 
 
 def test_json_has_an_object_for_each_change(socket: Path) -> None:

@@ -183,4 +183,4 @@ def test_status_shows_who_joins_leaves_and_is_drained(
     daemon.answers["GetStatus"] = {"status": status}
     head = raftctl("status").text.splitlines()
     shown = "\n".join(line for line in head if not line.startswith("Leader"))
-    golden.check("status_members", f"{shown}\n")
+    golden.check("status_members", f"{shown}\n", columns=90)

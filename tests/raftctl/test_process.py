@@ -286,7 +286,12 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert "raftctl.answers" not in imported
     ours = {name for name in imported if name.startswith("raftd.")}
     parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
-    assert ours == {"raftd.client", "raftd.errors", *(f"raftd.client.{part}" for part in parts)}
+    assert ours == {
+        "raftd.client",
+        "raftd.errors",
+        "raftd.quantities",
+        *(f"raftd.client.{part}" for part in parts),
+    }
     commands = {name for name in imported if name.startswith("raftctl.commands.")}
     command = words.partition(" ")[0]
     assert commands == ({f"raftctl.commands.{command}"} if command != "--version" else set())
