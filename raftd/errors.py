@@ -1,26 +1,76 @@
-"""Why a call to the cluster has failed. The message is a sentence for the person who asked."""
+"""Why a call to the cluster has failed. The message is a sentence for the person who asked.
+
+Programs, and the tables that translate a failure for a protocol, use its `code` and never its text.
+"""
 
 from __future__ import annotations
+
+from enum import StrEnum
+
+
+class Code(StrEnum):
+    """A code keeps its name and meaning in all releases. docs/api.md explains each."""
+
+    FAILED = "failed"
+    NO_QUORUM = "no-quorum"
+    OUTCOME_UNKNOWN = "outcome-unknown"
+    BUSY = "busy"
+    TOO_LARGE = "too-large"
+    INVALID = "invalid"
+    TRIMMED = "trimmed"
+    LEASE_LOST = "lease-lost"
+    REFUSED = "refused"
+    NOT_PERMITTED = "not-permitted"
+    NO_SUCH_MEMBER = "no-such-member"
+    NO_SUCH_ENTRY = "no-such-entry"
+    NO_SUCH_STATE = "no-such-state"
+    # Kinds of Refused:
+    UNAVAILABLE = "unavailable"
+    NOT_UPGRADED = "not-upgraded"
+    FUTURE_REVISION = "future-revision"
+    NO_SUCH_LEASE = "no-such-lease"
+    LEASE_CLOSED = "lease-closed"
+    LEASE_EXISTS = "lease-exists"
+    NOT_OWNER = "not-owner"
+    TOO_MANY_KEYS = "too-many-keys"
+    READS_TOO_MUCH = "reads-too-much"
+    INTERNAL = "internal"
 
 
 class CallFailed(Exception):
     """The call had no effect, unless the class says otherwise."""
 
+    code: str = Code.FAILED
+
+    def __init__(self, *args: object, code: str | None = None) -> None:
+        """`code` is more specific than that of the class."""
+        super().__init__(*args)
+        if code is not None:
+            self.code = code
+
 
 class NoQuorum(CallFailed):
     """There was no leader, or no majority, in the time for the call. The call had no effect."""
+
+    code = Code.NO_QUORUM
 
 
 class OutcomeUnknown(CallFailed):
     """The command may have been applied, or may still be. The text says why nobody knows."""
 
+    code = Code.OUTCOME_UNKNOWN
+
 
 class Busy(CallFailed):
     """A queue is full. The call had no effect, and may be tried again a little later."""
 
+    code = Code.BUSY
+
 
 class TooLarge(CallFailed):
     """The command is larger than an entry may be."""
+
+    code = Code.TOO_LARGE
 
     def __init__(self, size: int, limit: int) -> None:
         super().__init__(f"the command has {size} bytes; the limit is {limit} (entry_bytes)")
@@ -31,9 +81,13 @@ class TooLarge(CallFailed):
 class Invalid(CallFailed):
     """The command is invalid, whatever the store contains."""
 
+    code = Code.INVALID
+
 
 class Trimmed(CallFailed):
     """The history before revision `first` was trimmed."""
+
+    code = Code.TRIMMED
 
     def __init__(self, first: int) -> None:
         super().__init__(f"the history before revision {first} was trimmed")
@@ -42,6 +96,8 @@ class Trimmed(CallFailed):
 
 class LeaseLost(CallFailed):
     """The lease has ended, was revoked, or was closed: nobody may rely on it any more."""
+
+    code = Code.LEASE_LOST
 
     def __init__(self, lease: int, reason: str) -> None:
         super().__init__(f"lease {lease} is lost: {reason}")
@@ -52,17 +108,25 @@ class LeaseLost(CallFailed):
 class Refused(CallFailed):
     """The call would be unsafe, or is impossible at the moment."""
 
+    code = Code.REFUSED
+
 
 class NotPermitted(CallFailed):
     """Another user has to do this."""
+
+    code = Code.NOT_PERMITTED
 
 
 class NoSuchMember(CallFailed):
     """No member has this name."""
 
+    code = Code.NO_SUCH_MEMBER
+
 
 class NoSuchEntry(CallFailed):
     """The log has no entry at this index, or no longer has it."""
+
+    code = Code.NO_SUCH_ENTRY
 
     def __init__(self, index: int, first_index: int, last_index: int) -> None:
         super().__init__(f"no entry {index}: this node's log has {first_index} to {last_index}")
@@ -73,6 +137,8 @@ class NoSuchEntry(CallFailed):
 
 class NoSuchState(CallFailed):
     """This state cannot be rebuilt from the node's snapshot and log."""
+
+    code = Code.NO_SUCH_STATE
 
     def __init__(self, index: int, first_index: int, last_index: int) -> None:
         super().__init__(

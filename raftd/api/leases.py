@@ -1,6 +1,6 @@
 """Leases, and the sessions that this node keeps alive for its clients: `Leases`.
 
-    async with leases.session(uid=uid, timeout=5) as session:
+    async with leases.session(caller=caller, timeout=5) as session:
         tell(session.held)  # its id, its TTL, and until when it can be relied on
         while True:
             tell(await session.next())
@@ -16,7 +16,6 @@ there is no session, it does not exist.
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -24,7 +23,13 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from raftd.api import ttls
-from raftd.api.administrators import ROOT, is_administrator
+from raftd.api.access import (
+    DAEMON,
+    Caller,
+    check_close,
+    check_owner,
+)
+from raftd.api.limits import within
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store, decode_answer
@@ -34,7 +39,6 @@ from raftd.errors import (
     Invalid,
     LeaseLost,
     NoQuorum,
-    NotPermitted,
     OutcomeUnknown,
     Refused,
 )
@@ -66,8 +70,8 @@ def boot_time() -> float:
 
 
 class Leases:
-    """`boot_clock` returns seconds, and timeouts are in seconds. Only root and the user who made a
-    lease may keep it alive, revoke it, or resume its session."""
+    """`boot_clock` returns seconds, and timeouts are in seconds. raftd.api.access says who may
+    use a lease."""
 
     def __init__(
         self,
@@ -97,20 +101,20 @@ class Leases:
 
     # ---- single leases
 
-    async def grant(self, ttl_ms: int, *, uid: int, timeout: float) -> Held:
+    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
         """Make a lease. A shorter TTL than `least_ttl_ms` becomes that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"a lease lasts 1 to {MAX_TTL_MS} ms")
         ttl_ms = max(ttl_ms, self.least_ttl_ms)
         sent = self._boot_clock()
-        granted = await self._store.change(LeaseGrant(ttl_ms), uid=uid, timeout=timeout)
+        granted = await self._store.change(LeaseGrant(ttl_ms), caller=caller, timeout=timeout)
         return Held.since(sent, granted.revision, ttl_ms)
 
-    async def keep_alive(self, lease: int, *, uid: int, timeout: float) -> Held:
+    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
         """Start the time of a lease again. This tries until it succeeds. Raises LeaseLost,
         CallFailed."""
         deadline = trio.current_time() + timeout
-        found = await self._find(lease, uid, timeout)
+        found = await self._find(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, _GONE)
         patience, pause = ATTEMPT_TICKS * tick(found.ttl_ms), tick(found.ttl_ms) / 2
@@ -130,47 +134,50 @@ class Leases:
                     raise LeaseLost(lease, lost[lease])
                 return Held.since(sent, lease, found.ttl_ms)
 
-    async def revoke(self, lease: int, *, uid: int, timeout: float) -> bool:
+    async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
         """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""
-        if await self._find(lease, uid, timeout) is None:
+        if await self._find(lease, caller, timeout) is None:
             return False
-        change = self._store.change(LeaseRevoke((lease,)), uid=uid, timeout=timeout)
+        change = self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
         existed = (await change).existed
         self._lose(lease, _GONE)
         return existed
 
-    async def close(self, lease: int, reason: str, *, uid: int, timeout: float) -> bool:
+    async def close(self, lease: int, reason: str, *, caller: Caller, timeout: float) -> bool:
         """Accept no more keep-alives for a lease. Its holder is told to give it back. If it does
         not, the lease ends in time. Returns False if there is none. Raises CallFailed, and so
         NotPermitted: this may stop a command of the lease's user."""
-        if not is_administrator(uid):
-            found = await self._read((lease,), stale=False, timeout=timeout)
-            if found and found[0].uid == ROOT:
-                raise NotPermitted(f"lease {lease} belongs to root: use sudo")
-        change = self._store.change(LeaseClose(lease, reason), uid=uid, timeout=timeout)
+        found = await self._look_up(lease, timeout)
+        if found is None:
+            return False  # by the time of the entry, it could be anybody's
+        check_close(caller, found)
+        change = self._store.change(LeaseClose(lease, reason), caller=caller, timeout=timeout)
         return (await change).existed
 
-    async def list(self, *, stale: bool, timeout: float) -> list[Lease]:
+    async def list(self, *, stale: bool, caller: Caller, timeout: float) -> list[Lease]:
         """All leases; if `stale`, as this node knows them. Raises CallFailed."""
-        return [*await self._read(None, stale=stale, timeout=timeout)]
+        return [*await self._read(None, stale=stale, caller=caller, timeout=timeout)]
 
-    async def _find(self, lease: int, uid: int, timeout: float) -> Lease | None:
+    async def _find(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
         """Raises Refused if the lease belongs to another user."""
+        found = await self._look_up(lease, timeout)
+        if found is not None:
+            check_owner(caller, found)
+        return found
+
+    async def _look_up(self, lease: int, timeout: float) -> Lease | None:
+        within("lease", lease)
         found = await self._read((lease,), stale=True, timeout=timeout)
         if not found:  # this node may be behind
             found = await self._read((lease,), stale=False, timeout=timeout)
-        if not found:
-            return None
-        if uid not in {ROOT, found[0].uid}:
-            raise Refused(f"lease {lease} belongs to another user")
-        return found[0]
+        return found[0] if found else None
 
     async def _read(
-        self, ids: tuple[int, ...] | None, *, stale: bool, timeout: float
+        self, ids: tuple[int, ...] | None, *, stale: bool, caller: Caller = DAEMON, timeout: float
     ) -> tuple[Lease, ...]:
         query = queries.Leases(ids)
         found: LeasesFound = await self._store.read(
-            query, decode_answer, stale=stale, timeout=timeout
+            query, decode_answer, stale=stale, caller=caller, timeout=timeout
         )
         return found.leases
 
@@ -180,7 +187,7 @@ class Leases:
     async def session(
         self,
         *,
-        uid: int,
+        caller: Caller,
         resume: int | None = None,
         ttl_ms: int | None = None,
         reserve_ms: int = 0,
@@ -198,21 +205,21 @@ class Leases:
         if resume is None:
             if ttl_ms is not None:
                 self._check_ttl(ttl_ms, reserve_ms)
-            held = await self.grant(ttl_ms or SESSION_TTL_MS, uid=uid, timeout=timeout)
+            held = await self.grant(ttl_ms or SESSION_TTL_MS, caller=caller, timeout=timeout)
             if with_file:
                 await self._make_file(held.id)
         else:
-            held = await self._resume(resume, uid, timeout)
+            held = await self._resume(resume, caller, timeout)
         session = self._begin(held)
         try:
             yield session
         finally:
             if held.id in self.files:
-                self._node.core.scheduler.in_task(self._outlast, session, uid)
+                self._node.core.scheduler.in_task(self._outlast, session, caller)
             elif self._sessions.get(held.id) is session:
                 del self._sessions[held.id]
                 if has_left() and not (keep or self._is_stopping):
-                    self._give_back(held, uid)
+                    self._give_back(held, caller)
 
     def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
         ttls.check_session(ttl_ms, reserve_ms, self._election_ms)
@@ -226,9 +233,9 @@ class Leases:
             self._node.core.scheduler.in_task(self.run)
         return session
 
-    def _give_back(self, held: Held, uid: int) -> None:
+    def _give_back(self, held: Held, caller: Caller) -> None:
         """Nobody waits for this. If it fails, the lease ends in time."""
-        self._store.change(LeaseRevoke((held.id,)), uid=uid, timeout=held.ttl_ms / 1000)
+        self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
 
     async def _make_file(self, lease: int) -> None:
         try:
@@ -242,28 +249,28 @@ class Leases:
         Until its client resumes it, each is kept alive as often as the shortest would need."""
         for lease in self.files.find():
             session = self._begin(Held(lease, self.least_ttl_ms, 0))
-            self._node.core.scheduler.in_task(self._outlast, session, os.geteuid())
+            self._node.core.scheduler.in_task(self._outlast, session, DAEMON)
 
-    async def _outlast(self, session: Session, uid: int) -> None:
+    async def _outlast(self, session: Session, caller: Caller) -> None:
         """The client has left, but it may have passed on the lock on its file."""
         while (current := self._sessions.get(session.id)) is session:
             if self._is_stopping:
                 return  # the next daemon goes on
             if not self.files.is_locked(session.id):
                 del self._sessions[session.id]
-                self._give_back(session.held, uid)
+                self._give_back(session.held, caller)
                 break
             await trio.sleep(FILE_INTERVAL)
         if current not in {None, session}:
             return  # a new connection has resumed it
         await self._node.core.scheduler.in_thread(self.files.remove, session.id)
 
-    async def _resume(self, lease: int, uid: int, timeout: float) -> Held:
+    async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
         """How old the lease is can only be known after a new keep-alive."""
-        found = await self._find(lease, uid, timeout)
+        found = await self._find(lease, caller, timeout)
         if found is not None and found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
-        return await self.keep_alive(lease, uid=uid, timeout=timeout)
+        return await self.keep_alive(lease, caller=caller, timeout=timeout)
 
     async def run(self) -> None:
         """Keep the sessions alive, as long as there are some. The first one starts this."""

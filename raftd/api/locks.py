@@ -1,6 +1,6 @@
 """Locks, for sessions: `Locks`.
 
-    with locks.queue(b"backup", session, b"4711 backup.sh", uid=uid):
+    with locks.queue(b"backup", session, b"4711 backup.sh", caller=caller):
         await session.next()
         session.place  # how many are before it. At 0, it has the lock
 
@@ -17,7 +17,13 @@ from typing import Any
 
 import trio
 
-from raftd.api.administrators import refuse_others
+from raftd.api.access import (
+    DAEMON,
+    Action,
+    Caller,
+    check,
+)
+from raftd.api.limits import within
 from raftd.api.sessions import Place, Session
 from raftd.api.store import Store, decode_answer
 from raftd.api.watches import Watches
@@ -25,7 +31,7 @@ from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
-from raftd.state_machine.kv.locks import key_of, value_of
+from raftd.state_machine.kv.locks import MAX_HOLDERS, key_of, value_of
 from raftd.state_machine.kv.queries import Claim, Claims, Query, Turn, Turned
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
@@ -41,23 +47,26 @@ class Locks:
         self._store = store
         self._watches = watches
 
-    def check(self, lock: bytes, *, uid: int) -> None:
-        """Raises NotPermitted if `uid` cannot have this lock."""
-        refuse_others(uid, Put(lock + b"/", b""))
+    def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
+        """Raises CallFailed if `queue` would. Ask before a session is begun for the lock."""
+        within("lock", len(lock), 1, MAX_NAME_BYTES)
+        within("holders", holders, 1, MAX_HOLDERS)
+        check(caller, Action.WRITE, lock + b"/", prefix=True)
 
     @contextmanager
     def queue(
-        self, lock: bytes, session: Session, process: bytes, *, uid: int, holders: int = 1
+        self, lock: bytes, session: Session, process: bytes, *, caller: Caller, holders: int = 1
     ) -> Iterator[None]:
         """Keep `session.place` up to date until the end of the context. A session that was resumed
         still has its place. `process` tells people who this is, and `holders` is how many may have
         the lock at a time."""
+        self.check(lock, holders, caller=caller)
         scope = trio.CancelScope()
 
         async def follow() -> None:
             with scope:
                 try:
-                    token = await self._join(lock, session, value_of(process, holders), uid)
+                    token = await self._join(lock, session, value_of(process, holders), caller)
                 except CallFailed as error:
                     session.lose(f"it cannot wait for the lock: {error}")
                 else:
@@ -69,19 +78,23 @@ class Locks:
         finally:
             scope.cancel()
 
-    async def list(self, lock: bytes | None, *, stale: bool, timeout: float) -> tuple[Claim, ...]:
+    async def list(
+        self, lock: bytes | None, *, stale: bool, caller: Caller, timeout: float
+    ) -> tuple[Claim, ...]:
         """Who has the lock, or each lock, and who waits. The oldest come first."""
-        found: Claims = await self._read(queries.Locks(lock), stale=stale, timeout=timeout)
+        found: Claims = await self._store.read(
+            queries.Locks(lock), decode_answer, stale=stale, caller=caller, timeout=timeout
+        )
         return found.claims
 
-    async def _join(self, lock: bytes, session: Session, value: bytes, uid: int) -> int:
+    async def _join(self, lock: bytes, session: Session, value: bytes, caller: Caller) -> int:
         """Put the session's key, unless it exists. Returns the revision that created it."""
         key = key_of(lock, session.id)
         is_absent = Compare(key, "created", "=", 0)
         txn = Txn((is_absent,), (Put(key, value, session.id),), (Get(key),))
         while True:
             try:
-                outcome = await self._store.txn(txn, uid=uid, timeout=TIMEOUT)
+                outcome = await self._store.txn(txn, caller=caller, timeout=TIMEOUT)
             except (NoQuorum, OutcomeUnknown, Busy):
                 await trio.sleep(RETRY_INTERVAL)  # to do it twice does no harm
             else:
@@ -112,9 +125,13 @@ class Locks:
                     " all must give the same number"
                 )
             session.move(Place(found.before, token))
-        with self._watches.watch(lock + b"/", prefix=True, after=found.applied_index) as watch:
+        with self._watches.watch(
+            lock + b"/", prefix=True, after=found.applied_index, caller=DAEMON
+        ) as watch:
             await watch.next()
         return None
 
     async def _read(self, query: Query, *, stale: bool, timeout: float = TIMEOUT) -> Any:
-        return await self._store.read(query, decode_answer, stale=stale, timeout=timeout)
+        return await self._store.read(
+            query, decode_answer, stale=stale, caller=DAEMON, timeout=timeout
+        )

@@ -1,7 +1,8 @@
 """Reads and writes the replicated key-value store, through any node: `Store`.
 
 A call returns an `Answer` at once. It fails with an exception from raftd.errors, which says whether
-something may have been changed. `timeout` is in seconds.
+something may have been changed. A call that is invalid or not permitted may raise it at once.
+`timeout` is in seconds.
 """
 
 from __future__ import annotations
@@ -14,8 +15,14 @@ import msgspec
 import trio
 
 from raftd import errors
-from raftd.api.administrators import refuse_others
+from raftd.api.access import (
+    Caller,
+    check_command,
+    check_query,
+)
 from raftd.api.answer import Answer
+from raftd.api.limits import within
+from raftd.api.validation import validate
 from raftd.node.node import Node
 from raftd.scheduler.promise import Promise
 from raftd.state_machine import features
@@ -38,34 +45,42 @@ class Store:
         self._node = node
 
     def put(
-        self, key: bytes, value: bytes, lease: int = 0, *, uid: int, timeout: float
+        self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
     ) -> Answer[Changed]:
-        """Set `key`. `uid` is the user who asks: the log records that."""
-        return self.change(commands.Put(key, value, lease), uid=uid, timeout=timeout)
+        """Set `key`. The log records the caller."""
+        return self.change(commands.Put(key, value, lease), caller=caller, timeout=timeout)
 
-    def delete(self, key: bytes, *, uid: int, timeout: float) -> Answer[Changed]:
+    def delete(self, key: bytes, *, caller: Caller, timeout: float) -> Answer[Changed]:
         """Remove `key`. It is not an error if it does not exist."""
-        return self.change(commands.Delete(key), uid=uid, timeout=timeout)
+        return self.change(commands.Delete(key), caller=caller, timeout=timeout)
 
-    def txn(self, txn: Txn, *, uid: int, timeout: float) -> Answer[Outcome]:
+    def txn(self, txn: Txn, *, caller: Caller, timeout: float) -> Answer[Outcome]:
         """Compare, then change and read, all at one revision.
 
         A false comparison is no error. Refused: it would read or change too much. If it has
         changed something, its results can be lost: see Outcome."""
-        applied = self._propose(txn, uid=uid, timeout=timeout)
+        applied = self._propose(txn, caller=caller, timeout=timeout)
         done: Promise[Outcome] = Promise()
         deadline = trio.current_time() + timeout
         applied.when_done(partial(self._read_what_it_has_read, txn, deadline, done))
         return Answer(done, _itself)
 
     def get(
-        self, key: bytes, *, revision: int | None = None, stale: bool = False, timeout: float
+        self,
+        key: bytes,
+        *,
+        revision: int | None = None,
+        stale: bool = False,
+        caller: Caller,
+        timeout: float,
     ) -> Answer[Item | None]:
         """The newest value, or, if `stale`, what this node has applied so far, or the value after
         `revision`. Trimmed: that is too long ago."""
         if revision is None:
-            return self.read(commands.Get(key), _first, stale=stale, timeout=timeout)
-        return self._past(commands.Get(key), revision, _first_of, stale=stale, timeout=timeout)
+            return self.read(commands.Get(key), _first, stale=stale, caller=caller, timeout=timeout)
+        return self._past(
+            commands.Get(key), revision, _first_of, stale=stale, caller=caller, timeout=timeout
+        )
 
     def range(
         self,
@@ -75,13 +90,17 @@ class Store:
         after: bytes | None = None,
         revision: int | None = None,
         stale: bool = False,
+        caller: Caller,
         timeout: float,
     ) -> Answer[Items]:
         """At most `limit` keys that start with `prefix` and sort after `after`, in byte order."""
+        within("limit", limit)
         query = commands.Range(prefix, min(limit, commands.MAX_RANGE), after)
         if revision is None:
-            return self.read(query, queries.decode_items, stale=stale, timeout=timeout)
-        return self._past(query, revision, _itself, stale=stale, timeout=timeout)
+            return self.read(
+                query, queries.decode_items, stale=stale, caller=caller, timeout=timeout
+            )
+        return self._past(query, revision, _itself, stale=stale, caller=caller, timeout=timeout)
 
     def history(
         self,
@@ -91,27 +110,31 @@ class Store:
         before: int | None = None,
         limit: int = commands.MAX_RANGE,
         stale: bool = False,
+        caller: Caller,
         timeout: float,
     ) -> Answer[Events]:
         """Changes of `key`, or of all keys that start with it, before revision `before`; the newest
         come first."""
+        within("before", before)
+        within("limit", limit)
         query = queries.History(key, prefix, before, min(limit, commands.MAX_RANGE))
-        return self.read(query, queries.decode_answer, stale=stale, timeout=timeout)
+        return self.read(query, queries.decode_answer, stale=stale, caller=caller, timeout=timeout)
 
-    def change(self, command: BaseCommand, *, uid: int, timeout: float) -> Answer[Changed]:
+    def change(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Answer[Changed]:
         """Have all nodes do `command`. Refused: some member does not know it yet."""
-        return Answer(self._propose(command, uid=uid, timeout=timeout), _changed)
+        return Answer(self._propose(command, caller=caller, timeout=timeout), _changed)
 
-    def _propose(self, command: BaseCommand, *, uid: int, timeout: float) -> Promise[bytes]:
+    def _propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Promise[bytes]:
         try:
-            refuse_others(uid, command)
-        except errors.NotPermitted as error:
+            validate(command)
+            check_command(caller, command)
+        except errors.CallFailed as error:
             return Promise.failed(error)
         if command.feature_level:
             refusal = features.refusal(command.feature_level, self._node.feature_level)
             if refusal is not None:
-                return Promise.failed(errors.Refused(refusal))
-        return self._node.propose(commands.encode(command), uid=uid, timeout=timeout)
+                return Promise.failed(errors.Refused(refusal, code=errors.Code.NOT_UPGRADED))
+        return self._node.propose(commands.encode(command), uid=caller.uid, timeout=timeout)
 
     def _read_what_it_has_read(
         self, txn: Txn, deadline: float, done: Promise[Outcome], applied: Promise[bytes]
@@ -131,9 +154,16 @@ class Store:
         _Reading(self._node, txn, decided, query, deadline, done).begin()
 
     def read(
-        self, query: Query, decode: Callable[[bytes], T], *, stale: bool, timeout: float
+        self,
+        query: Query,
+        decode: Callable[[bytes], T],
+        *,
+        stale: bool,
+        caller: Caller,
+        timeout: float,
     ) -> Answer[T]:
         """Ask the state machine. `decode` makes the value of its answer."""
+        check_query(caller, query)
         body = commands.encode(query)
         return Answer(self._node.read(body, stale=stale, timeout=timeout), decode)
 
@@ -144,13 +174,16 @@ class Store:
         decode: Callable[[Items], T],
         *,
         stale: bool,
+        caller: Caller,
         timeout: float,
     ) -> Answer[T]:
         """The past does not change: if this node has applied `revision`, it need not ask others."""
+        within("revision", revision)
         return self.read(
             Past(False, ((last_event_id(revision), read),)),
             lambda answer: decode(_page(answer, revision)),
             stale=stale or self._node.applied_index >= revision,
+            caller=caller,
             timeout=timeout,
         )
 
@@ -232,7 +265,8 @@ def _page(answer: bytes, revision: int) -> Items:
     (page,) = pages.pages
     if page.applied_index < revision:
         raise errors.Refused(
-            f"there is no revision {revision} yet: the newest is {page.applied_index}"
+            f"there is no revision {revision} yet: the newest is {page.applied_index}",
+            code=errors.Code.FUTURE_REVISION,
         )
     return page
 

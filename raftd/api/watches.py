@@ -1,6 +1,6 @@
 """Changes of keys as they happen, on any node.
 
-    with watches.watch(b"app/", prefix=True, after=None) as watch:
+    with watches.watch(b"app/", prefix=True, after=None, caller=caller) as watch:
         change = await watch.next()
 
 A watcher gets each revision once and in order, and all changes of a revision together. It has a
@@ -24,6 +24,12 @@ from typing import Any, Self
 import msgspec
 import trio
 
+from raftd.api.access import (
+    Action,
+    Caller,
+    check,
+)
+from raftd.api.limits import within
 from raftd.api.store import decode_answer
 from raftd.errors import CallFailed, Trimmed
 from raftd.node.node import Node
@@ -49,11 +55,8 @@ class Change(msgspec.Struct, frozen=True):
 
 
 class Watches:
-    """`encode` makes what `send_now` of a watch gets, once for all watchers of the same keys."""
-
-    def __init__(self, node: Node, encode: Callable[[list[Change]], Any] = list) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
-        self._encode = encode
         self._watches: defaultdict[Watched, set[Watch]] = defaultdict(set)
         self._is_looking = False
         self.seen = 0
@@ -65,13 +68,17 @@ class Watches:
         *,
         prefix: bool = False,
         after: int | None = None,
+        caller: Caller,
+        encode: Callable[[list[Change]], Any] = list,
         send_now: Callable[[Any], bool] | None = None,
     ) -> Watch:
         """Changes of a key, or of all keys that start with it, after a revision, or from now on.
 
         While `next` waits, `send_now` gets changes instead, unless it returns False."""
+        check(caller, Action.READ, key, prefix=prefix)
+        within("after", after, 0)
         position = self._node.applied_index if after is None else after
-        return Watch(self, (key, prefix), position, send_now)
+        return Watch(self, (key, prefix), position, send_now, encode)
 
     async def read(self, query: Following | Touched) -> Any:
         """What this node has applied: it asks no other. Raises Trimmed, CallFailed."""
@@ -131,9 +138,9 @@ class Watches:
                 theirs[keys][event.revision].append(event)
         for keys, revisions in theirs.items():
             changes = [Change(revision, tuple(events)) for revision, events in revisions.items()]
-            encoded = self._encode(changes)
+            encoded = {each: each(changes) for each in {w.encode for w in self._watches[keys]}}
             for watch in self._watches[keys]:
-                watch.pass_on(changes, encoded)
+                watch.pass_on(changes, encoded[watch.encode])
 
     def _who_watch(self, keys: Iterable[bytes]) -> dict[bytes, set[Watched]]:
         """For each of these keys, what includes it and has watchers."""
@@ -154,7 +161,9 @@ class Watch:
         watched: Watched,
         position: int,
         send_now: Callable[[Any], bool] | None = None,
+        encode: Callable[[list[Change]], Any] = list,
     ) -> None:
+        self.encode = encode
         self._watches = watches
         self.watched = watched
         self._send_now = send_now

@@ -53,7 +53,7 @@ _EXCEPTIONS: dict[str, Callable[[_Words], errors.CallFailed]] = {
     "TooLarge": lambda words: errors.TooLarge(words.number("size"), words.number("limit")),
     "Trimmed": lambda words: errors.Trimmed(words.number("first")),
     "Invalid": lambda words: errors.Invalid(str(words["reason"])),
-    "Refused": lambda words: errors.Refused(f"refused: {words['reason']}"),
+    "Refused": lambda words: errors.Refused(f"refused: {words['reason']}", code=words.get("code")),
     "NotPermitted": lambda words: errors.NotPermitted(f"not permitted: {words['reason']}"),
     "Lost": lambda words: errors.LeaseLost(words.number("lease"), str(words["reason"])),
     protocol.INVALID_PARAMETER: lambda words: errors.Invalid(

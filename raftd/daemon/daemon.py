@@ -18,9 +18,8 @@ from pathlib import Path
 import trio
 
 import raftd
-from raftd.api.leases import Leases
+from raftd.api.api import Api
 from raftd.api.session_files import SessionFiles
-from raftd.api.store import Store
 from raftd.config import config as configuration
 from raftd.config import credentials
 from raftd.config.config import Config, ConfigError
@@ -210,13 +209,13 @@ async def _serve(
 ) -> None:
     """Serve clients until a signal stops the node. The node runs a little longer, to answer their
     last calls."""
-    leases = Leases(node, Store(node), files=SessionFiles(config.data_dir / "sessions"))
-    leases.resume_locked()
+    api = Api(node, reload=reload.now, files=SessionFiles(config.data_dir / "sessions"))
+    api.leases.resume_locked()
     socket = partial(
         serve,
         scheduler,
         config.socket,
-        Handlers(node, leases, reload=reload.now),
+        Handlers(api),
         group=config.socket_group,
         limits=Limits.for_entries(config.limits.entry_bytes, config.limits.connections),
     )
@@ -237,7 +236,7 @@ async def _serve(
         patience = config.election_timeout_ms[1] / 1000
         manager.stopping(patience)
         log.info("%s stops", config.name, extra=journal.fields("node-stopped"))
-        await leases.keep_before_stopping()
+        await api.leases.keep_before_stopping()
         await node.hand_over(timeout=patience)
         nursery.cancel_scope.cancel()
 

@@ -195,10 +195,15 @@ class Node:
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
         """Why clients must ask another node; `None` if this one serves them."""
         if (reason := self.core.health.wrong_state) is not None:
-            return errors.Refused(f"ask another node, because {reason}")
+            return errors.Refused(
+                f"ask another node, because {reason}", code=errors.Code.UNAVAILABLE
+            )
         state = self.core.state
         if not stale and state.role is not LEADER and state.is_removed:
-            return errors.Refused(f"{self.name} was removed from the cluster; ask another node")
+            return errors.Refused(
+                f"{self.name} was removed from the cluster; ask another node",
+                code=errors.Code.UNAVAILABLE,
+            )
         return None
 
     # ---- administrators

@@ -1,6 +1,6 @@
 """One client's connection: starts the calls in their order, and answers them in the same order.
 
-raftd.varlink.poller decides when the connection is read. A client may send more calls before the
+raftd.api.poller decides when the connection is read. A client may send more calls before the
 first is answered. They run at the same time, and most of them need no task (raftd.varlink.tasks).
 When too much is in flight, the connection is not read until there is room.
 
@@ -17,18 +17,18 @@ from typing import Any
 
 import trio
 
+from raftd.api.limits import Limits, Memory, OutOfMemory
+from raftd.api.poller import Poller
 from raftd.scheduler.promise import Promise
+from raftd.scheduler.turns import Owner
 from raftd.varlink import message, protocol
 from raftd.varlink.handlers.call import Call, Later
 from raftd.varlink.handlers.dispatch import Handlers, Method
 from raftd.varlink.incoming import Incoming
-from raftd.varlink.limits import Limits, Memory, OutOfMemory
 from raftd.varlink.message import Malformed
-from raftd.varlink.poller import Poller
 from raftd.varlink.protocol import CallError
 from raftd.varlink.replies import Replies, ReplySlot
 from raftd.varlink.tasks import Tasks
-from raftd.varlink.turns import Owner
 
 _TURN = 64
 """calls that are started before other connections get their turn"""

@@ -28,8 +28,6 @@ BUSY = f"{KV}.Busy"
 
 MAX_PATH_BYTES = 107
 """unix(7): sun_path has 108 bytes, and a final NUL."""
-MAX_MESSAGE_BYTES = 4 << 20
-"""What a server takes as one call unless it is told otherwise; the NUL does not count."""
 
 
 class CallError(Exception):

@@ -1,7 +1,5 @@
 """The Varlink socket: `serve` listens, gives each client a `Connection`, and cleans up at the end.
 
-At the limit of connections, a new connection replaces one of the process that has the most, of the
-user who has the most: the oldest that is idle. A new connection of that process itself is refused.
 If the daemon has too many open files, new clients wait. When the server is cancelled, it stops
 listening, gives the calls under way a short time to end, and removes the socket file.
 """
@@ -10,33 +8,31 @@ from __future__ import annotations
 
 import ctypes
 import logging
-import os
 import socket
 import struct
 import sys
-from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
+from raftd.api.access import Caller
+from raftd.api.budget import Budget
+from raftd.api.limits import Limits
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.turns import Owner, Turns
 from raftd.varlink import message, protocol
 from raftd.varlink.connection import Connection
 from raftd.varlink.handlers import Handlers
 from raftd.varlink.handlers.call import Call
-from raftd.varlink.limits import Limits, Memory
-from raftd.varlink.poller import Poller
 from raftd.varlink.socket_file import SocketError, SocketFile, SocketInUse
-from raftd.varlink.turns import Owner, Turns
 
 __all__ = ["Limits", "SocketError", "SocketInUse", "owner_of", "serve"]
 
 logger = logging.getLogger("raftd.varlink")
 
 _CREDENTIALS = struct.Struct("iII")
-_ROOT = 0
 _RETRY_SECONDS = 0.1
 _TRIM_SECONDS = 10.0
 _WARNING_SECONDS = 60.0
@@ -94,17 +90,12 @@ class _Server:
         self._handlers = handlers
         self._limits = limits
         self._owner_of = owner_of
-        self._memory = Memory(limits.memory_bytes)
-        self._privileged = {_ROOT, os.geteuid()}
-        self._open: dict[Connection, None] = {}
+        self._budget: Budget[Connection] = Budget(scheduler, limits)
         self._accepted: Turns[Connection] = Turns()
-        """those of `_open` that have not been started"""
-        self._of_user: Counter[int] = Counter()
-        self._of_process: Counter[Owner] = Counter()
+        """connections that have not been started"""
         self._nursery: trio.Nursery
         self._client_left = trio.Event()
         self._stopped = trio.Event()
-        self._poller = Poller(scheduler)
         self._grace = trio.CancelScope(shield=True)
         self._too_many = protocol.CallError(
             protocol.TOO_MANY_CONNECTIONS, {"limit": limits.connections}
@@ -134,7 +125,7 @@ class _Server:
     def stop(self) -> None:
         self._grace.deadline = trio.current_time() + self._limits.grace
         self._stopped.set()
-        for connection in self._open:
+        for connection in self._budget.connections:
             connection.stop()
 
     async def accept(self, listener: socket.socket) -> None:
@@ -161,52 +152,33 @@ class _Server:
     def _add(self, sock: socket.socket) -> None:
         sock.setblocking(False)
         owner = self._owner_of(sock)
-        if len(self._open) >= self._limits.connections and not self._make_room(owner):
+        if self._budget.is_full and not self._make_room(owner):
             with sock, suppress(OSError):  # the client may have left
                 sock.send(message.encode_error(self._too_many))
             return
-        caller = Call(owner.uid, owner.uid in self._privileged)
+        call, budget = Call(Caller.of(owner)), self._budget
         connection = Connection(
-            sock, owner, self._handlers, caller, self._limits, self._memory, self._poller
+            sock, owner, self._handlers, call, budget.limits, budget.memory, budget.poller
         )
-        self._open[connection] = None
-        self._count(owner, 1)
+        budget.add(connection)
         self._accepted.add(connection)
 
     def _make_room(self, newcomer: Owner) -> bool:
         """Close a connection of the process that has the most. Returns False if that is
         `newcomer`."""
-        self._count(newcomer, 1)
-        most = max(self._of_process, key=self._share)
-        makes_room = self._share(most) > self._share(newcomer)
-        self._count(newcomer, -1)
+        oldest = self._budget.to_replace(newcomer)
+        most = newcomer if oldest is None else oldest.owner
         self._warn(
             "the limit of %d connections is reached: process %d of user %d has %d of them",
             self._limits.connections,
             most.pid,
             most.uid,
-            self._of_process[most],
+            self._budget.of_process[most],
         )
-        if makes_room:
-            theirs = (connection for connection in self._open if connection.owner == most)
-            oldest = min(theirs, key=lambda connection: connection.is_busy)
-            self._forget(oldest)
+        if oldest is not None:
+            self._budget.discard(oldest)
             oldest.end(self._too_many)
-        return makes_room
-
-    def _share(self, owner: Owner) -> tuple[int, int]:
-        return self._of_user[owner.uid], self._of_process[owner]
-
-    def _count(self, owner: Owner, change: int) -> None:
-        self._of_user[owner.uid] += change
-        self._of_process[owner] += change
-        if not self._of_process[owner]:
-            del self._of_process[owner]
-
-    def _forget(self, connection: Connection) -> None:
-        if connection in self._open:
-            del self._open[connection]
-            self._count(connection.owner, -1)
+        return oldest is not None
 
     async def _run(self, connection: Connection) -> None:
         try:
@@ -216,7 +188,7 @@ class _Server:
         except* Exception as failures:
             logger.exception("the connection of a client ended unexpectedly", exc_info=failures)
         finally:
-            self._forget(connection)
+            self._budget.discard(connection)
             self._client_left.set()
 
     def _warn(self, sentence: str, *arguments: object) -> None:

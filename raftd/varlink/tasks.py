@@ -90,8 +90,7 @@ class Tasks:
         self, slot: ReplySlot, method: Method, arguments: tuple[Any, ...], scope: trio.CancelScope
     ) -> None:
         caller = Call(
-            self._caller.uid,
-            self._caller.privileged,
+            self._caller.caller,
             partial(self._send_part, slot),
             partial(self._replies.send_part_now, slot),
             self._client_has_left,

@@ -14,6 +14,7 @@ from trio.testing import MockClock
 
 from raftd import errors
 from raftd.api import leases as api
+from raftd.api.access import Caller
 from raftd.api.leases import SESSION_TTL_MS, Leases
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store
@@ -38,7 +39,9 @@ def leases_of(host: Host, boot_clock: Callable[[], float] = trio.current_time) -
 
 
 async def exists(host: Host, lease: int) -> bool:
-    return lease in [each.id for each in await leases_of(host).list(stale=False, timeout=5)]
+    return lease in [
+        each.id for each in await leases_of(host).list(stale=False, caller=Caller(0), timeout=5)
+    ]
 
 
 def is_keep_alive(message: AnyMessage) -> bool:
@@ -53,9 +56,9 @@ async def test_a_session_lives_as_long_as_its_context(
         host, _ = await cluster.followers()
         leases = leases_of(host)
         began = trio.current_time()
-        async with leases.session(uid=USER, timeout=5) as session:
+        async with leases.session(caller=Caller(USER), timeout=5) as session:
             assert 0 <= (began + TTL) * 1000 - session.until_ms <= 1
-            (found,) = await leases.list(stale=False, timeout=5)
+            (found,) = await leases.list(stale=False, caller=Caller(0), timeout=5)
             assert (found.id, found.uid, found.node) == (session.id, USER, host.name)
             for _ in range(10):
                 before = session.until_ms
@@ -80,7 +83,7 @@ async def test_the_time_counts_from_when_the_question_was_sent(
     async with running(tmp_path, raft=CALM, weather=Slow()) as cluster:
         await cluster.leader()
         host, _ = await cluster.followers()
-        async with leases_of(host).session(uid=USER, timeout=5) as session:
+        async with leases_of(host).session(caller=Caller(USER), timeout=5) as session:
             assert trio.current_time() + TTL - session.until_ms / 1000 >= 4 * SLOW
             for _ in range(3):
                 held = await session.next()
@@ -92,7 +95,7 @@ async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) 
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
         host, _ = await cluster.followers()
-        async with leases_of(host).session(uid=USER, timeout=5) as session:
+        async with leases_of(host).session(caller=Caller(USER), timeout=5) as session:
             cluster.network.isolate(host.name, cluster.names)
             with trio.move_on_after(2 * MOST):
                 await session.next()
@@ -106,7 +109,7 @@ async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) 
 async def test_a_session_outlives_many_leaders(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
         await cluster.leader()
-        async with leases_of(cluster["n1"]).session(uid=USER, timeout=5) as session:
+        async with leases_of(cluster["n1"]).session(caller=Caller(USER), timeout=5) as session:
             for number in range(12):
                 leader = await cluster.leader()
                 if leader.name != "n1" and number % 2:
@@ -124,7 +127,7 @@ async def test_a_new_leader_is_asked_at_once(autojump_clock: MockClock, tmp_path
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
         host, _ = await cluster.followers()
-        async with leases_of(host).session(uid=USER, timeout=5) as session:
+        async with leases_of(host).session(caller=Caller(USER), timeout=5) as session:
             hold(cluster, leader, is_keep_alive)
             await trio.sleep(TTL / 2 + 0.5)
             await leader.node.transfer_leadership(None, timeout=5)
@@ -140,7 +143,9 @@ async def test_a_lease_is_not_revoked_if_the_client_still_relies_on_it(
     async with running(tmp_path, raft=CALM) as cluster:
         host = await cluster.leader()
         leases = leases_of(host)
-        async with leases.session(uid=USER, timeout=5, has_left=lambda: stops) as session:
+        async with leases.session(
+            caller=Caller(USER), timeout=5, has_left=lambda: stops
+        ) as session:
             await trio.sleep(1)
             if stops:
                 before = session.until_ms
@@ -148,7 +153,7 @@ async def test_a_lease_is_not_revoked_if_the_client_still_relies_on_it(
                 assert (await session.next()).until_ms >= before + 1000
         await trio.sleep(TTL - 1)
         assert await exists(host, session.id)
-        async with leases.session(uid=USER, timeout=5, resume=session.id) as resumed:
+        async with leases.session(caller=Caller(USER), timeout=5, resume=session.id) as resumed:
             assert resumed.id == session.id
             assert resumed.until_ms > session.until_ms
 
@@ -159,9 +164,9 @@ async def test_a_session_to_keep_can_be_resumed_after_the_client_has_left(
     async with running(tmp_path) as cluster:
         host = await cluster.leader()
         leases = leases_of(host)
-        async with leases.session(uid=USER, timeout=5, keep=True) as session:
+        async with leases.session(caller=Caller(USER), timeout=5, keep=True) as session:
             pass
-        async with leases.session(uid=USER, timeout=5, resume=session.id, keep=True):
+        async with leases.session(caller=Caller(USER), timeout=5, resume=session.id, keep=True):
             await trio.sleep(60)
             assert await exists(host, session.id)
         await trio.sleep(60)
@@ -175,15 +180,17 @@ async def test_a_resumed_session_says_nothing_before_a_new_keep_alive(
     async with running(tmp_path, raft=CALM) as cluster:
         await cluster.leader()
         host = cluster["n1"]
-        held = await leases_of(host).grant(SESSION_TTL_MS, uid=USER, timeout=5)
+        held = await leases_of(host).grant(SESSION_TTL_MS, caller=Caller(USER), timeout=5)
         await trio.sleep(1)  # this node has it in its own state, too
         cluster.network.isolate("n1", cluster.names)
         with pytest.raises((errors.NoQuorum, errors.OutcomeUnknown)):
-            async with leases_of(host).session(uid=USER, timeout=3, resume=held.id):
+            async with leases_of(host).session(caller=Caller(USER), timeout=3, resume=held.id):
                 pass
         cluster.network.heal()
         healed = trio.current_time()
-        async with leases_of(host).session(uid=USER, timeout=5, resume=held.id) as session:
+        async with leases_of(host).session(
+            caller=Caller(USER), timeout=5, resume=held.id
+        ) as session:
             assert session.until_ms / 1000 >= healed + TTL - 0.001
 
 
@@ -193,28 +200,28 @@ async def test_only_its_user_and_root_can_use_a_lease(
     async with running(tmp_path, raft=CALM) as cluster:
         host = await cluster.leader()
         leases, others = leases_of(host), leases_of((await cluster.followers())[0])
-        lease = (await leases.grant(1, uid=USER, timeout=5)).id
+        lease = (await leases.grant(1, caller=Caller(USER), timeout=5)).id
         with pytest.raises(errors.Refused, match="belongs to another user"):
-            await leases.keep_alive(lease, uid=8, timeout=5)
+            await leases.keep_alive(lease, caller=Caller(8), timeout=5)
         with pytest.raises(errors.Refused, match="belongs to another user"):
-            await leases.revoke(lease, uid=8, timeout=5)
+            await leases.revoke(lease, caller=Caller(8), timeout=5)
         with pytest.raises(errors.Refused, match=f"a session on {host.name}: resume it there"):
-            async with others.session(uid=USER, timeout=5, resume=lease):
+            async with others.session(caller=Caller(USER), timeout=5, resume=lease):
                 pass
-        held = await others.keep_alive(lease, uid=0, timeout=5)
+        held = await others.keep_alive(lease, caller=Caller(0), timeout=5)
         assert held.ttl_ms == 7000, "no less"
-        assert await others.revoke(lease, uid=USER, timeout=5)
-        assert not await others.revoke(lease, uid=USER, timeout=5)
+        assert await others.revoke(lease, caller=Caller(USER), timeout=5)
+        assert not await others.revoke(lease, caller=Caller(USER), timeout=5)
         with pytest.raises(errors.LeaseLost):
-            await leases.keep_alive(lease, uid=USER, timeout=5)
+            await leases.keep_alive(lease, caller=Caller(USER), timeout=5)
 
 
 async def test_a_session_hears_why_it_is_over(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
         host = await cluster.leader()
         leases = leases_of(host)
-        async with leases.session(uid=USER, timeout=5) as session:
-            assert await leases.close(session.id, "maintenance", uid=0, timeout=5)
+        async with leases.session(caller=Caller(USER), timeout=5) as session:
+            assert await leases.close(session.id, "maintenance", caller=Caller(0), timeout=5)
             with pytest.raises(errors.LeaseLost, match="maintenance") as lost:
                 while True:
                     await session.next()
@@ -222,12 +229,12 @@ async def test_a_session_hears_why_it_is_over(autojump_clock: MockClock, tmp_pat
         await trio.sleep(0.1)
         assert await exists(host, session.id), "its client still has to stop what it does"
         async with (
-            leases.session(uid=USER, timeout=5) as first,
-            leases.session(uid=USER, timeout=5, resume=first.id) as second,
+            leases.session(caller=Caller(USER), timeout=5) as first,
+            leases.session(caller=Caller(USER), timeout=5, resume=first.id) as second,
         ):
             with pytest.raises(errors.LeaseLost, match="another connection"):
                 await first.next()
-            await leases.revoke(second.id, uid=USER, timeout=5)
+            await leases.revoke(second.id, caller=Caller(USER), timeout=5)
             with pytest.raises(errors.LeaseLost):
                 await second.next()
 
@@ -237,10 +244,10 @@ async def test_only_root_stops_what_root_relies_on(
 ) -> None:
     async with running(tmp_path) as cluster:
         leases = leases_of(await cluster.leader())
-        async with leases.session(uid=0, timeout=5) as session:
+        async with leases.session(caller=Caller(0), timeout=5) as session:
             with pytest.raises(errors.NotPermitted):
-                await leases.close(session.id, "for fun", uid=USER, timeout=5)
-            assert await leases.close(session.id, "maintenance", uid=0, timeout=5)
+                await leases.close(session.id, "for fun", caller=Caller(USER), timeout=5)
+            assert await leases.close(session.id, "maintenance", caller=Caller(0), timeout=5)
 
 
 async def test_all_sessions_share_one_message_a_second(
@@ -260,7 +267,7 @@ async def test_all_sessions_share_one_message_a_second(
         async with trio.open_nursery() as nursery:
 
             async def hold_one() -> None:
-                async with leases.session(uid=USER, timeout=5) as session:
+                async with leases.session(caller=Caller(USER), timeout=5) as session:
                     for _ in range(3):
                         await session.next()
 
@@ -292,7 +299,8 @@ async def test_many_sessions_hear_of_an_answer_in_several_turns(
     async with running(tmp_path, 1) as cluster, AsyncExitStack() as stack:
         leases = leases_of(await cluster.leader())
         sessions = [
-            await stack.enter_async_context(leases.session(uid=USER, timeout=5)) for _ in range(20)
+            await stack.enter_async_context(leases.session(caller=Caller(USER), timeout=5))
+            for _ in range(20)
         ]
         for session in sessions:
             await session.next()

@@ -15,6 +15,7 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
+from raftd.api.access import Caller
 from raftd.api.leases import FILE_INTERVAL, SESSION_TTL_MS, Leases
 from raftd.api.locks import Locks
 from raftd.api.session_files import SessionFiles
@@ -44,8 +45,10 @@ async def queueing(
 ) -> AsyncIterator[Session]:
     """A client on this host that wants the lock."""
     leases = leases_of(host)
-    async with leases.session(uid=USER, timeout=5, resume=resume, has_left=has_left) as session:
-        with locks_of(host).queue(LOCK, session, b"7 job", uid=USER, holders=holders):
+    async with leases.session(
+        caller=Caller(USER), timeout=5, resume=resume, has_left=has_left
+    ) as session:
+        with locks_of(host).queue(LOCK, session, b"7 job", caller=Caller(USER), holders=holders):
             yield session
 
 
@@ -67,7 +70,7 @@ async def test_sessions_get_a_lock_one_after_the_other(
             assert await place(second) == 0
             async with queueing(leader) as third:
                 assert await place(third) == 2
-                found = await locks_of(one).list(LOCK, stale=False, timeout=5)
+                found = await locks_of(one).list(LOCK, stale=False, caller=Caller(0), timeout=5)
                 assert [(each.lease, each.before) for each in found] == [
                     (second.id, 0),
                     (first.id, 1),
@@ -77,16 +80,16 @@ async def test_sessions_get_a_lock_one_after_the_other(
                 assert (found[0].uid, found[0].process) == (USER, b"7 job")
             assert second.place is not None
             old = second.place.token
-            await leases_of(two).revoke(second.id, uid=USER, timeout=5)
+            await leases_of(two).revoke(second.id, caller=Caller(USER), timeout=5)
             await until(lambda: first.place is not None and first.place.before == 0)
             assert first.place is not None
             assert first.place.token > old
             for token, is_taken in ((old, False), (first.place.token, True)):
                 txn = Txn((Compare(LOCK, "held", "=", token),), (Put(b"guarded", b""),))
-                done = await Store(one.node).txn(txn, uid=USER, timeout=5)
+                done = await Store(one.node).txn(txn, caller=Caller(USER), timeout=5)
                 assert done.succeeded == is_taken
         await trio.sleep(0.1)
-        assert await locks_of(one).list(None, stale=False, timeout=5) == ()
+        assert await locks_of(one).list(None, stale=False, caller=Caller(0), timeout=5) == ()
 
 
 async def test_a_lock_is_held_since_the_one_before_has_left(
@@ -98,10 +101,12 @@ async def test_a_lock_is_held_since_the_one_before_has_left(
             await place(first)
             async with queueing(host) as second:
                 await place(second)
-                (_, before) = await locks_of(host).list(LOCK, stale=False, timeout=5)
+                (_, before) = await locks_of(host).list(
+                    LOCK, stale=False, caller=Caller(0), timeout=5
+                )
                 await trio.sleep(60)
-                await leases_of(host).revoke(first.id, uid=USER, timeout=5)
-                (after,) = await locks_of(host).list(LOCK, stale=False, timeout=5)
+                await leases_of(host).revoke(first.id, caller=Caller(USER), timeout=5)
+                (after,) = await locks_of(host).list(LOCK, stale=False, caller=Caller(0), timeout=5)
                 assert 60_000 <= after.since_ms - before.since_ms < 61_000
 
 
@@ -126,9 +131,9 @@ async def test_a_session_queues_as_soon_as_there_is_a_quorum(
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
         host, _ = await cluster.followers()
-        async with leases_of(host).session(uid=USER, timeout=5) as session:
+        async with leases_of(host).session(caller=Caller(USER), timeout=5) as session:
             cluster.network.isolate(leader.name, cluster.names)
-            with locks_of(host).queue(LOCK, session, b"", uid=USER):
+            with locks_of(host).queue(LOCK, session, b"", caller=Caller(USER)):
                 assert await place(session) == 0
 
 
@@ -177,9 +182,9 @@ async def test_a_holder_is_told_if_its_key_is_deleted(
             await place(session)
             key = b"%s/%x" % (LOCK, session.id)
             if is_written:
-                await Store(host.node).put(key, b"by hand", uid=0, timeout=5)
+                await Store(host.node).put(key, b"by hand", caller=Caller(0), timeout=5)
             else:
-                await Store(host.node).delete(key, uid=0, timeout=5)
+                await Store(host.node).delete(key, caller=Caller(0), timeout=5)
             with trio.fail_after(60), pytest.raises(errors.LeaseLost, match="its key was deleted"):
                 while True:
                     await session.next()
@@ -193,7 +198,7 @@ def with_files(host: Host) -> Leases:
 async def locked_session(leases: Leases) -> tuple[int, int]:
     """The client of a session has left, and another process has inherited its lock. Returns the
     lease, and the descriptor of that process."""
-    async with leases.session(uid=USER, timeout=5, with_file=True) as session:
+    async with leases.session(caller=Caller(USER), timeout=5, with_file=True) as session:
         with leases.files.descriptors(session.id) as (first, _):
             inherited = os.dup(first)
             fcntl.flock(first, fcntl.LOCK_EX)
@@ -241,7 +246,9 @@ async def test_a_client_that_comes_back_takes_its_session_over(
         host = await cluster.leader()
         leases = with_files(host)
         lease, inherited = await locked_session(leases)
-        async with leases.session(uid=USER, timeout=5, resume=lease, has_left=lambda: False):
+        async with leases.session(
+            caller=Caller(USER), timeout=5, resume=lease, has_left=lambda: False
+        ):
             os.close(inherited)
             await trio.sleep(60)
             assert await exists(host, lease), "the client is connected"
@@ -271,10 +278,13 @@ async def test_no_change_is_missed_between_a_look_at_the_queue_and_the_watch(
 ) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        async with queueing(host) as first, leases_of(host).session(uid=USER, timeout=5) as second:
+        async with (
+            queueing(host) as first,
+            leases_of(host).session(caller=Caller(USER), timeout=5) as second,
+        ):
             await place(first)
-            leave = partial(leases_of(host).revoke, first.id, uid=USER, timeout=5)
-            with LateLocks(host, leave).queue(LOCK, second, b"", uid=USER):
+            leave = partial(leases_of(host).revoke, first.id, caller=Caller(USER), timeout=5)
+            with LateLocks(host, leave).queue(LOCK, second, b"", caller=Caller(USER)):
                 await until(lambda: second.place is not None and second.place.before == 0)
 
 
@@ -303,12 +313,14 @@ async def test_several_can_have_a_lock_at_a_time(autojump_clock: MockClock, tmp_
                 assert await place(session) == before
                 assert session.place is not None
                 tokens.append(session.place.token)
-            found = await locks_of(host).list(LOCK, stale=False, timeout=5)
+            found = await locks_of(host).list(LOCK, stale=False, caller=Caller(0), timeout=5)
             assert [each.before for each in found] == [0, 0, 1, 2]
             assert {each.process for each in found} == {b"7 job"}
             for token, is_held in zip((*tokens, 1), (True, True, False, False, False), strict=True):
                 txn = Txn((Compare(LOCK, "held", "=", token),), ())
-                assert (await Store(host.node).txn(txn, uid=USER, timeout=5)).succeeded == is_held
+                assert (
+                    await Store(host.node).txn(txn, caller=Caller(USER), timeout=5)
+                ).succeeded == is_held
             async with queueing(host, holders=9) as other:
                 with pytest.raises(errors.LeaseLost, match="others let 2 have the lock at a time"):
                     while True:

@@ -6,6 +6,7 @@ import pytest
 
 from raftctl.margins import Margins
 from raftd.api import ttls
+from raftd.api.access import Caller
 from raftd.errors import Invalid
 from tests.api.test_leases import CALM, USER, leases_of
 from tests.node.cluster import running
@@ -48,6 +49,11 @@ async def test_a_refused_session_leaves_no_lease(autojump_clock, tmp_path):
     async with running(tmp_path, raft=CALM) as cluster:
         leases = leases_of(await cluster.leader())
         with pytest.raises(Invalid, match="does not outlast an election, which can take 4 s"):
-            await leases.session(uid=USER, ttl_ms=9000, reserve_ms=3000, timeout=5).__aenter__()
-        async with leases.session(uid=USER, ttl_ms=9000, reserve_ms=1000, timeout=5):
-            assert [each.ttl_ms for each in await leases.list(stale=False, timeout=5)] == [9000]
+            await leases.session(
+                caller=Caller(USER), ttl_ms=9000, reserve_ms=3000, timeout=5
+            ).__aenter__()
+        async with leases.session(caller=Caller(USER), ttl_ms=9000, reserve_ms=1000, timeout=5):
+            assert [
+                each.ttl_ms
+                for each in await leases.list(stale=False, caller=Caller(USER), timeout=5)
+            ] == [9000]

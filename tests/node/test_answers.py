@@ -13,6 +13,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from raftd.api.access import Caller
 from raftd.api.store import Store
 from raftd.errors import Busy, OutcomeUnknown
 from raftd.node.requests import reads
@@ -47,7 +48,7 @@ async def hidden(cluster: Cluster, *, trimmed: bool = False) -> AsyncIterator[Ho
     await cluster.crash(old.name)
     await cluster.start(old.name)
     if trimmed:
-        await Store(other.node).change(Trim(before + 1), uid=0, timeout=PATIENT)
+        await Store(other.node).change(Trim(before + 1), caller=Caller(0), timeout=PATIENT)
     await outgrow(cluster, host)
     assert host.node.applied_index <= before
     cluster.network.heal()
@@ -61,7 +62,7 @@ async def outgrow(cluster: Cluster, host: Host) -> None:
 
 
 async def versions(host: Host) -> int:
-    item = await Store(host.node).get(b"a", timeout=PATIENT)
+    item = await Store(host.node).get(b"a", caller=Caller(0), timeout=PATIENT)
     return item.version if item else 0
 
 
@@ -71,7 +72,9 @@ async def versions(host: Host) -> int:
 async def test_the_snapshot_has_the_results(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with small_logs(tmp_path) as cluster:
         async with hidden(cluster) as host:
-            puts = [Store(host.node).put(b"a", b"", uid=0, timeout=PATIENT) for _ in range(2)]
+            puts = [
+                Store(host.node).put(b"a", b"", caller=Caller(0), timeout=PATIENT) for _ in range(2)
+            ]
         assert [await put for put in puts] == [Changed(3, False), Changed(4, True)]
         assert await versions(host) == 2
 
@@ -82,7 +85,7 @@ async def test_a_write_that_is_not_in_the_snapshot_is_done_afterwards(
     async with small_logs(tmp_path) as cluster:
         old = await cluster.leader()
         cluster.network.isolate(old.name, cluster.names)
-        put = Store(old.node).put(b"a", b"", uid=0, timeout=PATIENT)
+        put = Store(old.node).put(b"a", b"", caller=Caller(0), timeout=PATIENT)
         await outgrow(cluster, old)
         cluster.network.heal()
         assert (await put).revision > 200
@@ -102,7 +105,7 @@ async def test_a_write_that_comes_after_the_snapshot_is_not_sent_again(
         async with host.node.core.machine_lock:
             cluster.network.heal()
             await until(lambda: host.node.core.state.log.base_index > 0)
-            put = Store(host.node).put(b"a", b"", uid=0, timeout=PATIENT)
+            put = Store(host.node).put(b"a", b"", caller=Caller(0), timeout=PATIENT)
             await until(lambda: bool(leader.store.answers(host.name)))
         await put
         await host.put("b", "", PATIENT)
@@ -123,7 +126,7 @@ async def test_a_write_is_done_once_although_the_snapshot_takes_two_attempts(
         await until(lambda: all(host.node.feature_level for host in cluster.hosts.values()))
         async with hidden(cluster) as host:
             monkeypatch.setattr(host.disk, "raise_format", raise_format)
-            put = Store(host.node).put(b"a", b"", uid=0, timeout=PATIENT)
+            put = Store(host.node).put(b"a", b"", caller=Caller(0), timeout=PATIENT)
         await until(lambda: not failures)
         await (await cluster.leader()).put("b", "")
         assert not (await put).existed
@@ -139,7 +142,7 @@ async def test_what_a_transaction_has_read_is_in_the_history(
     async with small_logs(tmp_path) as cluster:
         await (await cluster.leader()).put("a", "old")
         async with hidden(cluster) as host:
-            swap = Store(host.node).txn(SWAP, uid=0, timeout=PATIENT)
+            swap = Store(host.node).txn(SWAP, caller=Caller(0), timeout=PATIENT)
         assert (await swap).results[0].items[0].value == b"old"
 
 
@@ -148,7 +151,7 @@ async def test_revision_and_success_are_known_although_the_history_was_trimmed(
 ) -> None:
     async with small_logs(tmp_path) as cluster:
         async with hidden(cluster, trimmed=True) as host:
-            swap = Store(host.node).txn(SWAP, uid=0, timeout=PATIENT)
+            swap = Store(host.node).txn(SWAP, caller=Caller(0), timeout=PATIENT)
         assert await swap == Outcome(3, (), (), "the history before revision 3 was trimmed")
         assert await versions(host) == 1
 
@@ -158,7 +161,7 @@ async def test_a_transaction_that_has_changed_nothing_can_be_tried_again(
 ) -> None:
     async with small_logs(tmp_path) as cluster:
         async with hidden(cluster, trimmed=True) as host:
-            read = Store(host.node).txn(Txn((), (Get(b"a"),)), uid=0, timeout=PATIENT)
+            read = Store(host.node).txn(Txn((), (Get(b"a"),)), caller=Caller(0), timeout=PATIENT)
         with pytest.raises(Busy, match="try again"):
             await read
 
@@ -170,7 +173,9 @@ async def test_a_transaction_waits_for_a_busy_node_until_its_time_is_over(
         store = Store((await cluster.leader()).node)
         with monkeypatch.context() as busy:
             busy.setattr(reads, "MAX_WAITING", 0)
-            hasty, patient = (store.txn(SWAP, uid=0, timeout=each) for each in (5, PATIENT))
+            hasty, patient = (
+                store.txn(SWAP, caller=Caller(0), timeout=each) for each in (5, PATIENT)
+            )
             with pytest.raises(OutcomeUnknown, match="done as revision 3, but the time was over"):
                 await hasty
         assert (await patient).results[0].items[0].modified == 3
@@ -191,7 +196,7 @@ async def test_a_transaction_does_not_read_from_a_state_before_it(
 
         monkeypatch.setattr(leader.store, "read_now", read_once)
         monkeypatch.setattr(leader.store, "read", read_once)
-        swap = await Store(leader.node).txn(SWAP, uid=0, timeout=PATIENT)
+        swap = await Store(leader.node).txn(SWAP, caller=Caller(0), timeout=PATIENT)
         assert [item.value for item in swap.results[0].items] == [b"old"]
 
 
@@ -221,7 +226,9 @@ async def test_a_leader_that_applies_nothing_accepts_only_so_many_bytes(
         puts = []
         async with leader.node.core.machine_lock:
             for _ in range(50):
-                puts.append(Store(leader.node).put(b"a", bytes(1000), uid=0, timeout=PATIENT))
+                puts.append(
+                    Store(leader.node).put(b"a", bytes(1000), caller=Caller(0), timeout=PATIENT)
+                )
                 await trio.sleep(0.1)
         assert len(follower.store.answers(leader.name)) == 10
         with pytest.raises(Busy, match="earlier writes still wait"):

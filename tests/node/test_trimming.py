@@ -9,6 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
+from raftd.api.access import Caller
 from raftd.api.store import Store
 from raftd.node.admin import trimming
 from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
@@ -47,18 +48,20 @@ async def test_only_so_much_is_kept(
         for number in range(30):
             await leader.put(f"key{number % 3}", "v" * 1000)
         await trio.sleep(10)
-        assert (await store.history(b"", prefix=True, timeout=1)).trimmed == 0, "it is little"
+        assert (await store.history(b"", prefix=True, caller=Caller(0), timeout=1)).trimmed == 0, (
+            "it is little"
+        )
         for number in range(300):
             await leader.put(f"key{number % 3}", "v" * 1000)
         await trio.sleep(10)
         assert MUCH * 0.8 < kept(leader) < MUCH * 1.1
         await until(lambda: len(states(cluster)) == 1)
-        found = await store.history(b"", prefix=True, timeout=1)
+        found = await store.history(b"", prefix=True, caller=Caller(0), timeout=1)
         assert found.trimmed > 200
-        first = await store.range(revision=found.trimmed, timeout=1)
+        first = await store.range(revision=found.trimmed, caller=Caller(0), timeout=1)
         assert [item.key for item in first.items] == [b"key0", b"key1", b"key2"]
         with pytest.raises(errors.Trimmed):
-            await store.range(revision=found.trimmed - 1, timeout=1)
+            await store.range(revision=found.trimmed - 1, caller=Caller(0), timeout=1)
         last = leader.node.applied_index
         await trio.sleep(60)
         entries = await leader.node.log_entries(last + 1, 100)
@@ -77,12 +80,12 @@ async def test_it_is_kept_for_so_long_and_a_new_leader_goes_on(
         await leader.node.transfer_leadership(None, timeout=5)
         leader = await cluster.leader()
         store = Store(leader.node)
-        assert len((await store.history(b"key", timeout=1)).events) == 4
+        assert len((await store.history(b"key", caller=Caller(0), timeout=1)).events) == 4
         await trio.sleep(60)
-        found = await store.history(b"key", timeout=1)
+        found = await store.history(b"key", caller=Caller(0), timeout=1)
         assert [event.value for event in found.events] == [b"4", b"3"], "what there was 100 s ago"
         await trio.sleep(60)
-        found = await store.history(b"key", timeout=1)
+        found = await store.history(b"key", caller=Caller(0), timeout=1)
         assert [event.value for event in found.events] == [b"4"]
         await until(lambda: len(states(cluster)) == 1)
 
@@ -96,7 +99,7 @@ async def test_a_transaction_through_any_node_returns_what_it_has_read(
             version = Compare(b"key", "version", "=", number)
             txn = Txn((version,), (Get(b"key"), Put(b"key", b"%d" % number), Get(b"key")))
             before = trio.current_time()
-            outcome = await Store(host.node).txn(txn, uid=0, timeout=5)
+            outcome = await Store(host.node).txn(txn, caller=Caller(0), timeout=5)
             assert trio.current_time() - before < 0.05, "it does not wait for a heartbeat"
             old, put, new = outcome.results
             assert [item.value for item in old.items] == ([b"%d" % (number - 1)] if number else [])

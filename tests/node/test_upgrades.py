@@ -13,6 +13,7 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
+from raftd.api.access import Caller
 from raftd.api.store import Store
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import BaseCommand, Changed, decode_result, encode
@@ -77,14 +78,14 @@ async def write(cluster: Cluster) -> None:
         key = b"%d" % (number % 10)
         with trio.move_on_after(1):
             try:
-                await store.put(key, b"%d" % number, uid=0, timeout=1)
-                await store.delete(key if number % 4 else b"none", uid=0, timeout=1)
+                await store.put(key, b"%d" % number, caller=Caller(0), timeout=1)
+                await store.delete(key if number % 4 else b"none", caller=Caller(0), timeout=1)
             except errors.CallFailed:
                 pass
 
 
 async def rename(host: Host) -> Changed:
-    return await Store(host.node).change(Rename(b"old", b"new"), uid=0, timeout=5)
+    return await Store(host.node).change(Rename(b"old", b"new"), caller=Caller(0), timeout=5)
 
 
 async def refuses(host: Host) -> None:
@@ -99,7 +100,7 @@ async def test_a_new_command_waits_until_all_members_are_upgraded(
     async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
         last = await cluster.leader()
         others = await cluster.followers()
-        await Store(last.node).put(b"old", b"v", uid=0, timeout=5)
+        await Store(last.node).put(b"old", b"v", caller=Caller(0), timeout=5)
         nursery.start_soon(write, cluster)
         for host in others:
             await upgrade(cluster, host.name)
@@ -112,8 +113,8 @@ async def test_a_new_command_waits_until_all_members_are_upgraded(
         await upgrade(cluster, last.name)
         await until(lambda: all(host.node.feature_level == NEWER for host in [*others, last]))
         assert await rename(last)
-        assert await Store(others[0].node).get(b"new", timeout=5)
-        deleted = await Store(last.node).delete(b"never there", uid=0, timeout=5)
+        assert await Store(others[0].node).get(b"new", caller=Caller(0), timeout=5)
+        deleted = await Store(last.node).delete(b"never there", caller=Caller(0), timeout=5)
         assert deleted.existed  # the changed result
         await trio.sleep(SEVERAL_CHECKS)
         assert same_state(cluster) == NEWER

@@ -11,6 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from raftd.api.access import Caller
 from raftd.api.store import Store
 from raftd.api.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watches
 from raftd.errors import Trimmed
@@ -34,7 +35,7 @@ def stored(host: Host) -> Store:
 
 
 async def put(host: Host, key: str, value: str = "") -> int:
-    done = await stored(host).put(key.encode(), value.encode(), uid=0, timeout=ANY)
+    done = await stored(host).put(key.encode(), value.encode(), caller=Caller(0), timeout=ANY)
     return done.revision
 
 
@@ -57,11 +58,11 @@ async def test_a_follower_tells_each_revision_once_and_in_order(
 ) -> None:
     async with running(tmp_path) as cluster:
         leader, (follower, _) = await cluster.leader(), await cluster.followers()
-        with Watches(follower.node).watch(b"a", prefix=True) as watch:
+        with Watches(follower.node).watch(b"a", caller=Caller(0), prefix=True) as watch:
             first = await put(leader, "a1", "x")
             await put(leader, "b1")
             txn = Txn((), (Put(b"a2", b"y"), Delete(b"a1"), Put(b"c", b"")))
-            both = await stored(leader).txn(txn, uid=0, timeout=ANY)
+            both = await stored(leader).txn(txn, caller=Caller(0), timeout=ANY)
             one, two = await take(watch, 2)
         assert (one.revision, keys(one)) == (first, [b"a1"])
         assert (two.revision, keys(two)) == (both.revision, [b"a2", b"a1"])
@@ -73,12 +74,12 @@ async def test_a_watch_is_resumed_on_another_node(
 ) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
-        with Watches(leader.node).watch(b"k") as watch:
+        with Watches(leader.node).watch(b"k", caller=Caller(0)) as watch:
             await put(leader, "k", "1")
             (seen,) = await take(watch, 1)
         missed = [await put(leader, "k", str(number)) for number in range(3)]
         other = (await cluster.followers())[0]
-        with Watches(other.node).watch(b"k", after=seen.revision) as watch:
+        with Watches(other.node).watch(b"k", caller=Caller(0), after=seen.revision) as watch:
             assert [change.revision for change in await take(watch, 3)] == missed
 
 
@@ -87,7 +88,7 @@ async def test_without_changes_a_watch_tells_how_far_it_has_come(
 ) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        with Watches(host.node).watch(b"quiet") as watch:
+        with Watches(host.node).watch(b"quiet", caller=Caller(0)) as watch:
             last = await put(host, "loud")
             start = trio.current_time()
             assert await watch.next() == Change(last)
@@ -129,7 +130,7 @@ async def follow(watches: Watches, revisions: list[int], takes: Callable[[], boo
             revisions.extend(change.revision for change in changes)
         return is_taken
 
-    with watches.watch(b"k", prefix=True, send_now=take_now) as watch:
+    with watches.watch(b"k", caller=Caller(0), prefix=True, send_now=take_now) as watch:
         while True:
             revisions.append((await take(watch, 1))[0].revision)
 
@@ -162,7 +163,10 @@ async def test_a_change_comes_once_although_its_key_is_watched_in_several_ways(
         host = await cluster.leader()
         watches = Watches(host.node)
         seen: list[int] = []
-        with watches.watch(b"kkk", prefix=True), watches.watch(b"kk"):
+        with (
+            watches.watch(b"kkk", caller=Caller(0), prefix=True),
+            watches.watch(b"kk", caller=Caller(0)),
+        ):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(follow, watches, seen, lambda: True)
                 await trio.sleep(0.1)
@@ -182,7 +186,7 @@ async def test_a_watch_finds_its_change_behind_many_of_other_keys(
         for number in range(10):
             await put(host, f"loud{number}")
         last = await put(host, "quiet")
-        with Watches(host.node).watch(b"quiet", after=0) as watch:
+        with Watches(host.node).watch(b"quiet", caller=Caller(0), after=0) as watch:
             change = await watch.next()
         assert (change.revision, keys(change)) == (last, [b"quiet"])
 
@@ -192,7 +196,7 @@ async def test_watchers_are_woken_although_the_node_was_too_busy_at_first(
 ) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        with Watches(host.node).watch(b"k") as watch:
+        with Watches(host.node).watch(b"k", caller=Caller(0)) as watch:
             monkeypatch.setattr(reads, "MAX_WAITING", 0)
             now = await put(host, "k")
             await trio.sleep(1)
@@ -240,8 +244,11 @@ async def test_a_watch_whose_history_was_trimmed_says_so(
         watches = Watches(host.node)
         before = await put(host, "k", "1")
         last = [await put(host, "k", str(number)) for number in range(5)][-1]
-        with watches.watch(b"k", after=before) as late, watches.watch(b"k", after=last) as quiet:
-            await stored(host).change(Trim(last), uid=0, timeout=ANY)
+        with (
+            watches.watch(b"k", caller=Caller(0), after=before) as late,
+            watches.watch(b"k", caller=Caller(0), after=last) as quiet,
+        ):
+            await stored(host).change(Trim(last), caller=Caller(0), timeout=ANY)
             with pytest.raises(Trimmed, match=str(last)):
                 await late.next()
             now = await put(host, "k", "new")
@@ -267,9 +274,12 @@ async def test_a_position_in_the_cluster_before_a_restore_is_too_old(
         host = await cluster.leader()
         watches = Watches(host.node)
         for after in (0, 20, first - 2):
-            with watches.watch(b"k", after=after) as watch, pytest.raises(Trimmed):
+            with (
+                watches.watch(b"k", caller=Caller(0), after=after) as watch,
+                pytest.raises(Trimmed),
+            ):
                 await watch.next()
-        with watches.watch(b"k", after=first - 1) as watch:
+        with watches.watch(b"k", caller=Caller(0), after=first - 1) as watch:
             now = await put(host, "k")
             assert (await take(watch, 1))[0].revision == now > first
 
@@ -279,10 +289,10 @@ async def test_a_quiet_watch_is_not_late_because_other_keys_were_trimmed(
 ) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        with Watches(host.node).watch(b"quiet") as watch:
+        with Watches(host.node).watch(b"quiet", caller=Caller(0)) as watch:
             last = [await put(host, "loud", str(number)) for number in range(5)][-1]
             assert await watch.next() == Change(last)
-            await stored(host).change(Trim(last), uid=0, timeout=ANY)
+            await stored(host).change(Trim(last), caller=Caller(0), timeout=ANY)
             now = await put(host, "quiet")
             assert (await take(watch, 1))[0].revision == now
 
@@ -295,7 +305,7 @@ async def test_many_watchers_get_everything_while_nodes_fail(
         seen: dict[int, list[int]] = {number: [] for number in range(20)}
 
         async def follow(number: int, host: Host) -> None:
-            with Watches(host.node).watch(b"k", prefix=True, after=0) as watch:
+            with Watches(host.node).watch(b"k", caller=Caller(0), prefix=True, after=0) as watch:
                 while True:
                     change = await watch.next()
                     if change.events:

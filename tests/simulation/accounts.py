@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from raftd.api.access import Caller
 from raftd.api.store import Store
 from raftd.api.watches import Change, Watches
 from raftd.errors import Trimmed
@@ -116,13 +117,13 @@ class Teller(_Client):
     async def _work(self, process: Process) -> None:
         store, floor = Store(process.node), self._world.outcomes.read_floor
         if self._random.random() < 0.2:
-            found = await store.range(NAME, timeout=self._timeout)
+            found = await store.range(NAME, caller=Caller(0), timeout=self._timeout)
             self._see(found.items, found.applied_index, floor)
         elif self._random.random() < 0.05:
             trim = Trim(self._random.randint(0, floor))
-            await store.change(trim, uid=1, timeout=self._timeout)
+            await store.change(trim, caller=Caller(0), timeout=self._timeout)
         else:
-            outcome = await store.txn(self._choose(), uid=1, timeout=self._timeout)
+            outcome = await store.txn(self._choose(), caller=Caller(1), timeout=self._timeout)
             self._world.count("transfer" if outcome.succeeded else "transfer too late")
             self._see(outcome.results[-1].items, outcome.revision, floor + 1)
 
@@ -170,7 +171,7 @@ class Watcher(_Client):
         watches = self._accounts.watches(process)
         try:
             with watches.watch(
-                NAME, prefix=True, after=self.position, send_now=self._take_now
+                NAME, caller=Caller(0), prefix=True, after=self.position, send_now=self._take_now
             ) as watch:
                 while self._random.random() < 0.8:
                     with trio.move_on_after(self._random.choice((0.02, 2.0))):
@@ -179,7 +180,9 @@ class Watcher(_Client):
             if not self.position < error.first <= self._ledger.trimmed:
                 raise Violation(COMPLETE, f"{self}: {error}, but it was not") from error
             self._world.count("watcher too late")
-            found = await Store(process.node).range(NAME, stale=True, timeout=self._timeout)
+            found = await Store(process.node).range(
+                NAME, stale=True, caller=Caller(0), timeout=self._timeout
+            )
             self._ledger.check(found.items, found.applied_index)
             self.position = found.applied_index
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from raftd.api.access import Caller
 from raftd.api.leases import Leases
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store
@@ -218,7 +219,7 @@ class LockClient:
         timeout = plan.settings.election_timeout[1]
         try:
             async with self._locks.leases(process).session(
-                uid=1,
+                caller=Caller(1),
                 resume=self._lease,
                 ttl_ms=plan.lease_ms,
                 timeout=timeout,
@@ -244,13 +245,13 @@ class LockClient:
     async def _take(self, process: Process, lease: int, timeout: float) -> None:
         key = b"%s/%x" % (NAME, lease)
         txn = Txn((Compare(key, "created", "=", 0),), (Put(key, b"", lease),))
-        await Store(process.node).txn(txn, uid=1, timeout=timeout)
+        await Store(process.node).txn(txn, caller=Caller(1), timeout=timeout)
 
     async def _look(self, process: Process, session: Session) -> None:
         """The local node decides: the client's key exists, and is the oldest."""
         store = Store(process.node)
         timeout = self._world.plan.settings.election_timeout[1]
-        found = await store.range(NAME + b"/", stale=True, timeout=timeout)
+        found = await store.range(NAME + b"/", stale=True, caller=Caller(0), timeout=timeout)
         oldest = min(found.items, key=lambda item: item.created, default=None)
         if oldest is None or oldest.lease != session.id:
             return
@@ -269,7 +270,7 @@ class LockClient:
     async def _write(self, store: Store, token: int, timeout: float) -> None:
         """At times with an old token, as if the client had slept since."""
         txn = Txn((Compare(NAME, "held", "=", token),), (Put(b"guarded", b"%d" % token),))
-        outcome = await store.txn(txn, uid=1, timeout=timeout)
+        outcome = await store.txn(txn, caller=Caller(1), timeout=timeout)
         if not outcome.failed:
             with self._world.judging:
                 self._locks.written(outcome.revision, token)

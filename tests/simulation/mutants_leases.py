@@ -12,6 +12,7 @@ import msgspec
 import trio
 
 from raftd.api import leases as api
+from raftd.api.access import Caller
 from raftd.api.locks import Locks
 from raftd.api.sessions import Held, Place, Session
 from raftd.errors import LeaseLost, NoQuorum
@@ -211,7 +212,7 @@ def holder_counts_monotonic_time(patches: Patches) -> None:
 def waiter_ignores_its_key(patches: Patches) -> None:
     async def look(self: Locks, lock: bytes, session: Session, token: int, holders: int) -> None:
         await trio.sleep(0.2)
-        claims = await self.list(lock, stale=False, timeout=5)
+        claims = await self.list(lock, stale=False, caller=Caller(0), timeout=5)
         session.move(Place(sum(claim.token < token for claim in claims), token))
 
     patches.set(Locks, "_look", look)
@@ -219,8 +220,8 @@ def waiter_ignores_its_key(patches: Patches) -> None:
 
 @mutation("a resumed session has its full time without a new keep-alive", story=stories.late_resume)
 def resumed_without_a_keep_alive(patches: Patches) -> None:
-    async def resume(self: api.Leases, lease: int, uid: int, timeout: float) -> Held:
-        found = await self._find(lease, uid, timeout)
+    async def resume(self: api.Leases, lease: int, caller: Caller, timeout: float) -> Held:
+        found = await self._find(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, "it is gone")
         return Held.since(self._boot_clock(), lease, found.ttl_ms)

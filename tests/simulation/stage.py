@@ -15,6 +15,7 @@ from functools import partial
 import msgspec
 import trio
 
+from raftd.api.access import Caller
 from raftd.api.locks import Locks
 from raftd.api.sessions import Session
 from raftd.api.store import Store
@@ -137,7 +138,7 @@ class Stage:
 
     async def grant(self, process: Process, ttl: int = 15) -> int:
         grant = self._locks.leases(process).grant
-        held = await process.order(grant, ttl * 1000, uid=1, timeout=TIMEOUT)
+        held = await process.order(grant, ttl * 1000, caller=Caller(1), timeout=TIMEOUT)
         self._locks.promise(process, held)
         return int(held.id)
 
@@ -146,7 +147,7 @@ class Stage:
         keep_alive = self._locks.leases(process).keep_alive
         with suppress(NoQuorum):
             try:
-                held = await process.order(keep_alive, lease, uid=1, timeout=TIMEOUT)
+                held = await process.order(keep_alive, lease, caller=Caller(1), timeout=TIMEOUT)
             except LeaseLost as error:
                 self._locks.lost(error)
             else:
@@ -162,11 +163,15 @@ class Stage:
         async def connect() -> None:
             locks = Locks(node, Store(node), Watches(node))
             async with leases.session(
-                uid=1, resume=resume, ttl_ms=ttl * 1000, timeout=TIMEOUT, has_left=lambda: False
+                caller=Caller(1),
+                resume=resume,
+                ttl_ms=ttl * 1000,
+                timeout=TIMEOUT,
+                has_left=lambda: False,
             ) as session:
                 self._locks.promise(process, session.held)
                 opened.set(session)
-                with locks.queue(lock, session, b"", uid=1) if lock else nullcontext():
+                with locks.queue(lock, session, b"", caller=Caller(1)) if lock else nullcontext():
                     await trio.sleep_forever()
 
         process.order(connect).when_done(opened.follow)
@@ -174,7 +179,9 @@ class Stage:
 
     async def revoke(self, process: Process, lease: int) -> None:
         self._locks.give_back(lease)
-        await process.order(self._locks.leases(process).revoke, lease, uid=1, timeout=TIMEOUT)
+        await process.order(
+            self._locks.leases(process).revoke, lease, caller=Caller(1), timeout=TIMEOUT
+        )
 
     async def ended(self, *leases: int) -> None:
         await self.until(lambda: self._locks.gone.issuperset(leases))

@@ -14,9 +14,9 @@ import trio
 
 from raftd.node.node import Node
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.turns import Owner
 from raftd.varlink import protocol
 from raftd.varlink.server import Limits, owner_of, serve
-from raftd.varlink.turns import Owner
 from tests.varlink.fake_node import FakeNode, handlers_of
 
 Message = dict[str, Any]

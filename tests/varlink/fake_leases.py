@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, cast
 
+from raftd.api.access import Caller
 from raftd.api.leases import SESSION_TTL_MS
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
@@ -40,25 +41,27 @@ class FakeLeases:
     def lose(self, lease: int, reason: str) -> None:
         self.sessions.pop(lease).lose(reason)
 
-    async def grant(self, ttl_ms: int, *, uid: int, timeout: float) -> Held:
+    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
         ttl_ms = max(ttl_ms, LEAST_TTL_MS)
-        granted = await self._store.change(LeaseGrant(ttl_ms), uid=uid, timeout=timeout)
+        granted = await self._store.change(LeaseGrant(ttl_ms), caller=caller, timeout=timeout)
         return self._held(granted.revision, ttl_ms)
 
-    async def keep_alive(self, lease: int, *, uid: int, timeout: float) -> Held:
-        for found in await self.list(stale=False, timeout=timeout):
+    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
+        for found in await self.list(stale=False, caller=Caller(0), timeout=timeout):
             if found.id == lease:
                 return self._held(lease, found.ttl_ms)
         raise LeaseLost(lease, "it has ended, or was revoked")
 
-    async def revoke(self, lease: int, *, uid: int, timeout: float) -> bool:
-        return (await self._store.change(LeaseRevoke((lease,)), uid=uid, timeout=timeout)).existed
+    async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
+        return (
+            await self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
+        ).existed
 
-    async def close(self, lease: int, reason: str, *, uid: int, timeout: float) -> bool:
-        change = self._store.change(LeaseClose(lease, reason), uid=uid, timeout=timeout)
+    async def close(self, lease: int, reason: str, *, caller: Caller, timeout: float) -> bool:
+        change = self._store.change(LeaseClose(lease, reason), caller=caller, timeout=timeout)
         return (await change).existed
 
-    async def list(self, *, stale: bool, timeout: float) -> list[Lease]:
+    async def list(self, *, stale: bool, caller=None, timeout: float) -> list[Lease]:
         query = queries.encode(queries.Leases())
         answer = await self._node.read(query, stale=stale, timeout=timeout)
         return [*queries.decode_answer(answer).leases]
@@ -67,7 +70,7 @@ class FakeLeases:
     async def session(
         self,
         *,
-        uid: int,
+        caller: Caller,
         resume: int | None = None,
         ttl_ms: int | None = None,
         reserve_ms: int = 0,
@@ -77,15 +80,15 @@ class FakeLeases:
         with_file: bool = False,
     ) -> AsyncIterator[Session]:
         if resume is None:
-            held = await self.grant(ttl_ms or SESSION_TTL_MS, uid=uid, timeout=timeout)
+            held = await self.grant(ttl_ms or SESSION_TTL_MS, caller=caller, timeout=timeout)
         else:
-            held = await self.keep_alive(resume, uid=uid, timeout=timeout)
+            held = await self.keep_alive(resume, caller=caller, timeout=timeout)
         session = self.sessions[held.id] = Session(held)
         try:
             yield session
         finally:
             if self.sessions.pop(held.id, None) and has_left() and not keep:
-                self._store.change(LeaseRevoke((held.id,)), uid=uid, timeout=timeout)
+                self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=timeout)
 
     def _held(self, lease: int, ttl_ms: int) -> Held:
         return Held(lease, ttl_ms, self.now_ms + ttl_ms)

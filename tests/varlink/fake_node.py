@@ -12,8 +12,8 @@ import msgspec
 import trio
 
 from raftd import errors
+from raftd.api.api import Api
 from raftd.api.leases import Leases
-from raftd.api.store import Store
 from raftd.node.admin.reports import (
     ChangeReport,
     ClusterStatus,
@@ -75,9 +75,10 @@ class FakeState:
 
 def handlers_of(node: FakeNode | Node, reload: Callable[[], None] = lambda: None) -> Handlers:
     """Return the handlers of a real or a fake node."""
-    if isinstance(node, Node):
-        return Handlers(node, Leases(node, Store(node)), reload=reload)
-    return Handlers(cast("Node", node), cast("Leases", node.leases), reload=reload)
+    api = Api(cast("Node", node), reload=reload)
+    if not isinstance(node, Node):
+        api.leases = cast("Leases", node.leases)
+    return Handlers(api)
 
 
 class FakeNode:

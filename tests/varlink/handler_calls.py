@@ -8,14 +8,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from raftd.api.access import Caller
 from raftd.varlink import idl, message, protocol
 from raftd.varlink.handlers.call import Call, Later
 from raftd.varlink.protocol import CallError
 from tests.varlink.fake_node import FakeNode, handlers_of
 
 A, B, C = "YQ==", "Yg==", "Yw=="
-SOMEBODY = Call(uid=1000, privileged=False)
-ROOT = Call(uid=0, privileged=True)
+SOMEBODY = Call(Caller(4242))
+ROOT = Call(Caller(0))
 INTERFACES = {name: idl.parse(protocol.interface_text(name)) for name in protocol.INTERFACES}
 
 

@@ -128,7 +128,7 @@ def test_unknown_methods_are_refused(
         (errors.Busy("why"), "Busy", {"reason": "why"}),
         (errors.Refused("why"), "Refused", {"reason": "why"}),
         (errors.TooLarge(9, 5), "TooLarge", {"size": 9, "limit": 5}),
-        (errors.NoSuchMember("why"), "Refused", {"reason": "why"}),
+        (errors.NoSuchMember("why"), "Refused", {"reason": "why", "code": "no-such-member"}),
     ],
 )
 async def test_a_failed_write_has_the_error_of_the_interface(
@@ -153,7 +153,8 @@ async def test_a_failed_transfer_has_the_error_of_the_interface(
 ) -> None:
     node.failure = failure
     answer = await refused(socket, "Node.TransferLeadership", ROOT)
-    assert answer == (f"Node.{name}", {"reason": "why"})
+    code = {"code": "busy"} if isinstance(failure, errors.Busy) else {}
+    assert answer == (f"Node.{name}", {"reason": "why"} | code)
 
 
 async def test_an_unexpected_exception_is_reported_and_logged(

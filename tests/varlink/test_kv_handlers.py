@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from raftd.api.access import Caller
 from raftd.state_machine.kv import commands
 from raftd.varlink.handlers import txn
 from raftd.varlink.handlers.call import Call
@@ -34,7 +35,7 @@ async def test_put_get_delete(socket: Socket, node: FakeNode) -> None:
 
 
 async def test_the_callers_uid_goes_into_the_log(socket: Socket, node: FakeNode) -> None:
-    await socket.call("KV.Put", Call(uid=4711, privileged=False), key=A, value=B)
+    await socket.call("KV.Put", Call(Caller(4711)), key=A, value=B)
     assert node.proposals[0].uid == 4711
 
 
@@ -89,7 +90,7 @@ async def test_delete_with_a_prefix(socket: Socket, node: FakeNode) -> None:
 
 
 async def test_the_past(socket: Socket, node: FakeNode) -> None:
-    await socket.call("KV.Put", Call(uid=7, privileged=False), key=A, value=B)
+    await socket.call("KV.Put", Call(Caller(7)), key=A, value=B)
     await socket.call("KV.Put", key=A, value=C)
     assert (await socket.call("KV.Get", key=A, revision=1))["item"]["value"] == B
     found = await socket.call("KV.Range", revision=1)

@@ -11,10 +11,10 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftd.errors import NoQuorum, OutcomeUnknown
+from raftd.scheduler.turns import Owner
 from raftd.varlink import protocol
 from raftd.varlink.connection import Connection
 from raftd.varlink.server import Limits
-from raftd.varlink.turns import Owner
 from tests.varlink.clients import Message, RawClient, call_bytes, connect, error_name, put, serving
 from tests.varlink.fake_node import NOW_MS, FakeNode
 from tests.varlink.handler_calls import A, B, Socket, invalid, refused
@@ -30,7 +30,7 @@ async def test_a_lease_from_its_grant_to_its_end(socket: Socket, node: FakeNode)
     assert await socket.call("Leases.KeepAlive", lease=1) == held | {"until_ms": 1_035_000}
     (found,) = (await socket.call("Leases.List", stale=True))["leases"]
     lease = {"id": 1, "granted": 1, "ttl_ms": 30_000, "age_ms": 0, "closed": None}
-    assert found == lease | {"node": "node1", "uid": 1000}
+    assert found == lease | {"node": "node1", "uid": 4242}
     assert node.stale[-1]
     assert await socket.call("Leases.Close", lease=1, reason="by hand") == {"existed": True}
     (found,) = (await socket.call("Leases.List"))["leases"]
@@ -168,7 +168,7 @@ async def test_a_lock_belongs_to_the_oldest_of_its_keys(socket: Socket, node: Fa
     for key, lease in ((b"l/2", 2), (b"l/1", 1), (b"l/x", 3), (b"l/1/3", 3)):
         await socket.call("KV.Put", key=b64encode(key).decode(), value=B, lease=lease)
     lock = b64encode(b"l").decode()
-    claim = {"lock": lock, "process": B, "node": "node1", "uid": 1000, "closed": None}
+    claim = {"lock": lock, "process": B, "node": "node1", "uid": 4242, "closed": None}
     holder = claim | {"lease": 2, "token": 4, "before": 0, "since_ms": NOW_MS}
     waits = claim | {"lease": 1, "token": 5, "before": 1, "since_ms": NOW_MS}
     assert await socket.call("Leases.Locks", lock=lock) == {"claims": [holder, waits]}

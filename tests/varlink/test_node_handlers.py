@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from raftd import __version__
+from raftd.api.access import Caller
 from raftd.varlink import message
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import CallError
@@ -67,7 +68,7 @@ async def test_read_log_in_many_replies(socket: Socket, node: FakeNode) -> None:
         entries: Any = reply["entries"]
         parts.append([entry.index for entry in entries])
 
-    call = Call(1000, privileged=False, send=send)
+    call = Call(Caller(4242), send=send)
     last = await indexes_of(socket, call, count=20_000)
     assert [len(part) for part in parts] == [1000, 1000]
     assert [*parts[0], *parts[1], *last] == list(range(1, 2501))

@@ -9,15 +9,16 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from raftd.api.access import Caller
+from raftd.api.limits import Limits, Memory
+from raftd.api.poller import Poller
 from raftd.errors import Busy
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.turns import Owner
 from raftd.state_machine.kv import commands
 from raftd.varlink.connection import Connection
 from raftd.varlink.handlers.call import Call
-from raftd.varlink.limits import Limits, Memory
-from raftd.varlink.poller import Poller
-from raftd.varlink.turns import Owner
 from tests.varlink.clients import VERSION, call_bytes, put
 from tests.varlink.fake_node import FakeNode, handlers_of
 
@@ -49,7 +50,7 @@ async def connected(node: FakeNode) -> AsyncIterator[tuple[Connection, socket.so
     ours.setblocking(False)
     client.setblocking(False)
     handlers = handlers_of(node)
-    caller = Call(uid=0, privileged=True)
+    caller = Call(Caller(0))
     async with Scheduler().open() as scheduler, trio.open_nursery() as nursery:
         poller, memory = Poller(scheduler), Memory(1 << 20)
         connection = Connection(ours, Owner(0, 1), handlers, caller, Limits(), memory, poller)

@@ -14,12 +14,12 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from raftd.api.limits import Memory
 from raftd.client.blocking import BlockingConnection
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.turns import Owner
 from raftd.varlink import protocol
-from raftd.varlink.limits import Memory
 from raftd.varlink.server import Limits, SocketError, SocketInUse, _Server, owner_of, serve
-from raftd.varlink.turns import Owner
 from tests.varlink.clients import (
     PUT,
     READ_LOG,
@@ -120,7 +120,7 @@ async def test_only_root_and_the_daemons_user_are_privileged(
 
 async def test_the_kernel_identifies_the_caller(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
-        assert error_name(await (await connect(path)).call(PUT, {"key": "", "value": ""}))
+        await (await connect(path)).call(PUT, {"key": "YQ==", "value": ""})
     assert node.proposals[0].uid == os.geteuid()
     ours, theirs = socket.socketpair()
     with ours, theirs:

@@ -11,10 +11,10 @@ import trio
 import trio.lowlevel
 from trio.testing import wait_all_tasks_blocked
 
+from raftd.api.poller import Poller
 from raftd.node.admin.reports import LogEntry
 from raftd.scheduler.scheduler import Scheduler, Timer
-from raftd.varlink.poller import Poller
-from raftd.varlink.turns import Owner, Turns
+from raftd.scheduler.turns import Owner, Turns
 from tests.varlink.clients import READ_LOG, RawClient, call_bytes, connect, error_name, put, serving
 from tests.varlink.fake_node import FakeNode
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import trio
 from trio.testing import MockClock
 
-from raftd.varlink.limits import Limits
+from raftd.api.limits import Limits
 from raftd.varlink.protocol import KV
 from tests.node.cluster import running
 from tests.varlink.clients import A, RawClient, call_bytes, connect, put, serving

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
-from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
+from raftd.errors import Busy, CallFailed, Code, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.core import Core
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
 from raftd.raft.state import LEADER
@@ -76,7 +76,7 @@ def _pass_on(
     try:
         message = response.result()
     except PeerRefused as error:
-        answer.fail(Refused(str(error)))
+        answer.fail(Refused(str(error), code=Code.UNAVAILABLE))
     except Unreachable as error:
         answer.fail(OutcomeUnknown(str(error)) if error.sent else NoQuorum(str(error)))
     else:

@@ -21,6 +21,8 @@ MAX_CHANGES = 10_000
 """Keys that one transaction may change. All else waits while it is applied."""
 MAX_LEASE_KEYS = MAX_CHANGES
 """Keys of one lease. They are deleted together."""
+MAX_REASON = 1000
+"""Characters that say why a lease was closed."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """What SQLite can store."""
@@ -143,7 +145,7 @@ class LeaseClose(BaseCommand, frozen=True, tag=17):
     """From now on the lease cannot be kept alive, and no key can be put with it."""
 
     id: Number
-    reason: Annotated[str, msgspec.Meta(min_length=1, max_length=1000)]
+    reason: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_REASON)]
 
 
 Change = Put | Delete | DeletePrefix

@@ -159,7 +159,8 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`granted`: the revision that made it, for user `uid` on `node`. `closed`: why it cannot be
-    kept alive any more, or "". `age_ms` is only known for long leases."""
+    kept alive any more, or "". `age_ms` is only known for long leases. `client`: the remote
+    client that made it, or "". `privileged`: `uid` is the daemon's own user on `node`."""
 
     id: int
     granted: int
@@ -168,6 +169,8 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     closed: str
     node: str
     uid: int
+    client: str = ""
+    privileged: bool = False
 
 
 class LeasesFound(msgspec.Struct, frozen=True, array_like=True, tag=8):

@@ -65,7 +65,7 @@ def run(
     cursor: sqlite3.Cursor, entry: Committed, txn: Txn, changes: Changes
 ) -> Decided | Invalid | Refused:
     """Do `txn`, or nothing."""
-    if (problem := _problem(txn)) is not None:
+    if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     failed: list[tuple[int, ...]] = []
 
@@ -140,7 +140,7 @@ def _do_all(
     return tuple(counts)
 
 
-def _problem(txn: Txn) -> str | None:
+def problem_with(txn: Txn) -> str | None:
     """What makes `txn` invalid, whatever the store contains."""
     count, depth = 0, 0
     level = [txn]
@@ -185,7 +185,7 @@ def _changes_twice(operations: list[Change | Read]) -> bool:
 def _is_true(cursor: sqlite3.Cursor, compare: Compare) -> bool:
     found: object
     if compare.subject == "held":
-        assert isinstance(compare.operand, int)  # as `_problem` has checked
+        assert isinstance(compare.operand, int)  # as `problem_with` has checked
         found = locks.holder(cursor, compare.key, compare.operand)
     else:
         row = cursor.execute(_FIND, (compare.key,)).fetchone()

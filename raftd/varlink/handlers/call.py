@@ -14,6 +14,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
+from raftd.api.access import Caller
 from raftd.api.answer import Answer
 from raftd.varlink.protocol import INVALID_PARAMETER, CallError
 
@@ -36,9 +37,6 @@ class Later(msgspec.Struct, Generic[T], eq=False):
 Handler = Callable[..., Any]
 """It returns `Reply`, `Later` or an awaitable of `Reply`."""
 
-DEFAULT_TIMEOUT_MS = 5000
-MAX_TIMEOUT_MS = 60_000
-
 
 class Send(Protocol):
     """Sends one of many replies, and waits until the client has room for it."""
@@ -52,14 +50,13 @@ class Send(Protocol):
 
 
 class Call(msgspec.Struct, frozen=True):
-    """The caller. `privileged` means root, or the user that the daemon runs as.
+    """Who calls, and how to answer.
 
     `send` is None unless the call has "more". `send_now` sends replies that are encoded already,
     without waiting, or returns False if others come first. `has_left` says whether the client has
     hung up."""
 
-    uid: int
-    privileged: bool
+    caller: Caller
     send: Send | None = None
     send_now: Callable[[bytes], bool] | None = None
     has_left: Callable[[], bool] = bool
@@ -67,15 +64,6 @@ class Call(msgspec.Struct, frozen=True):
 
 def invalid(parameter: str) -> CallError:
     return CallError(INVALID_PARAMETER, {"parameter": parameter})
-
-
-def timeout_seconds(timeout_ms: int | None, default_ms: int) -> float:
-    """Return the timeout in seconds, at most MAX_TIMEOUT_MS. Raises CallError."""
-    if timeout_ms is None:
-        return default_ms / 1000
-    if timeout_ms < 1:
-        raise invalid("timeout_ms")
-    return min(timeout_ms, MAX_TIMEOUT_MS) / 1000
 
 
 def from_base64(parameter: str, text: str) -> bytes:

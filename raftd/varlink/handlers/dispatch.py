@@ -10,20 +10,18 @@ from __future__ import annotations
 import inspect
 import logging
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, get_args, get_type_hints
 
 import msgspec
 
 from raftd import errors
-from raftd.api.leases import Leases as HeldLeases
-from raftd.api.locks import Locks
-from raftd.api.store import Store
-from raftd.api.watches import Watches
-from raftd.node.node import Node
+from raftd.api.api import Api
+from raftd.api.limits import OutOfRange
+from raftd.errors import Code
 from raftd.varlink import idl, protocol
 from raftd.varlink.handlers.call import Handler, from_base64, invalid
-from raftd.varlink.handlers.kv import KV, encode_changes
+from raftd.varlink.handlers.kv import KV
 from raftd.varlink.handlers.leases import Leases
 from raftd.varlink.handlers.node import NodeCalls
 from raftd.varlink.handlers.service import Service
@@ -35,8 +33,20 @@ logger = logging.getLogger("raftd.varlink")
 
 _ECHO = 200
 """characters of a caller's own words that an error repeats"""
-_NAMES: Mapping[type[Exception], str] = {errors.LeaseLost: "Lost"}
-"""Errors whose exceptions have another name."""
+_ERRORS: Mapping[str, str] = {
+    Code.NO_QUORUM: "NoQuorum",
+    Code.OUTCOME_UNKNOWN: "OutcomeUnknown",
+    Code.BUSY: "Busy",
+    Code.TOO_LARGE: "TooLarge",
+    Code.INVALID: "Invalid",
+    Code.TRIMMED: "Trimmed",
+    Code.LEASE_LOST: "Lost",
+    Code.REFUSED: "Refused",
+    Code.NOT_PERMITTED: "NotPermitted",
+    Code.NO_SUCH_ENTRY: "NoSuchEntry",
+    Code.NO_SUCH_STATE: "NoSuchState",
+}
+"""Any other code, and one whose error the interface lacks, is sent as a parameter of Refused."""
 _PLACE = re.compile(r" at `\$([][0-9a-z_.]+)`")
 """where in a parameter msgspec has found something wrong"""
 
@@ -112,32 +122,39 @@ class Method:
                 return error
             case AssertionError():
                 raise error  # a bug: the daemon's state may be wrong, so it must stop
+            case OutOfRange():
+                return invalid(error.parameter)
             case errors.CallFailed():
-                name = _NAMES.get(type(error), type(error).__name__)
-                if name not in self._interface.errors:
-                    return self._error("Refused", {"reason": str(error)})
-                # The exception's attributes have the names of the error's parameters.
-                return self._error(name, dict(vars(error)) or {"reason": str(error)})
+                return self._translated(error)
         logger.error("%s failed unexpectedly", self.name, exc_info=error)
         name = "OutcomeUnknown" if "OutcomeUnknown" in self._interface.errors else "Refused"
         reason = f"unexpected failure ({type(error).__name__}); the daemon's log has more"
         return self._error(name, {"reason": reason})
+
+    def _translated(self, error: errors.CallFailed) -> CallError:
+        name = _ERRORS.get(error.code, "")
+        if name in self._interface.errors:
+            # The exception's attributes have the names of the error's parameters.
+            parameters = {key: value for key, value in vars(error).items() if key != "code"}
+            return self._error(name, parameters or {"reason": str(error)})
+        if error.code == Code.NOT_PERMITTED:
+            return CallError(protocol.PERMISSION_DENIED)
+        return self._error("Refused", {"reason": str(error), "code": error.code})
 
     def _error(self, name: str, parameters: Mapping[str, Any]) -> CallError:
         return CallError(f"{self._interface.name}.{name}", parameters)
 
 
 class Handlers:
-    """All methods of the socket. `reload` implements io.raftd.Node.Reload."""
+    """All methods of the socket."""
 
-    def __init__(self, node: Node, leases: HeldLeases, *, reload: Callable[[], None]) -> None:
-        store, watches = Store(node), Watches(node, encode_changes)
+    def __init__(self, api: Api) -> None:
         parts = {
             protocol.SERVICE: Service(),
-            protocol.NODE: NodeCalls(node, reload),
-            protocol.KV: KV(store, watches),
-            protocol.LEASES: Leases(leases, Locks(node, store, watches)),
-            protocol.SNAPSHOTS: Snapshots(node),
+            protocol.NODE: NodeCalls(api),
+            protocol.KV: KV(api.store, api.watches),
+            protocol.LEASES: Leases(api.leases, api.locks),
+            protocol.SNAPSHOTS: Snapshots(api.cluster),
         }
         self._interfaces = frozenset(parts)
         self._methods: dict[str, Method] = {}

@@ -7,6 +7,7 @@ from functools import partial
 
 import msgspec
 
+from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.store import Store
 from raftd.api.watches import Change, Watches
 from raftd.state_machine.kv.commands import MAX_RANGE, Changed, DeletePrefix, Txn
@@ -16,13 +17,10 @@ from raftd.varlink import message
 from raftd.varlink.handlers import compare_and_set
 from raftd.varlink.handlers import txn as transactions
 from raftd.varlink.handlers.call import (
-    DEFAULT_TIMEOUT_MS,
     Call,
     Later,
     Reply,
     from_base64,
-    invalid,
-    timeout_seconds,
 )
 from raftd.varlink.handlers.txn import Compare, Operation
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
@@ -37,18 +35,20 @@ class KV:
     def put(
         self, call: Call, key: bytes, value: bytes, lease: int | None, timeout_ms: int | None
     ) -> Later[Changed]:
-        lease = _positive("lease", lease) or 0
+        within("lease", lease)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return Later(self._store.put(key, value, lease, uid=call.uid, timeout=timeout), _changed)
+        return Later(
+            self._store.put(key, value, lease or 0, caller=call.caller, timeout=timeout), _changed
+        )
 
     def delete(
         self, call: Call, key: bytes, prefix: bool | None, timeout_ms: int | None
     ) -> Later[Changed] | Later[Outcome]:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
         if not prefix:
-            return Later(self._store.delete(key, uid=call.uid, timeout=timeout), _deleted)
+            return Later(self._store.delete(key, caller=call.caller, timeout=timeout), _deleted)
         txn = Txn((), (DeletePrefix(key),))
-        return Later(self._store.txn(txn, uid=call.uid, timeout=timeout), _all_deleted)
+        return Later(self._store.txn(txn, caller=call.caller, timeout=timeout), _all_deleted)
 
     def compare_and_set(
         self,
@@ -62,7 +62,7 @@ class KV:
     ) -> Later[Outcome]:
         txn = compare_and_set.to_txn(key, expected_revision, expected_value, absent, value)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        answer = self._store.txn(txn, uid=call.uid, timeout=timeout)
+        answer = self._store.txn(txn, caller=call.caller, timeout=timeout)
         return Later(answer, partial(compare_and_set.reply, txn))
 
     def txn(
@@ -75,11 +75,11 @@ class KV:
     ) -> Later[Outcome]:
         txn = transactions.to_txn(compare, then, otherwise)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return Later(self._store.txn(txn, uid=call.uid, timeout=timeout), transactions.reply)
+        return Later(self._store.txn(txn, caller=call.caller, timeout=timeout), transactions.reply)
 
     def get(
         self,
-        _: Call,
+        call: Call,
         key: str,
         revision: int | None,
         stale: bool | None,
@@ -88,15 +88,16 @@ class KV:
         """The key stays as the caller wrote it, for NotFound."""
         answer = self._store.get(
             from_base64("key", key),
-            revision=_positive("revision", revision),
+            revision=revision,
             stale=stale is True,
+            caller=call.caller,
             timeout=timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS),
         )
         return Later(answer, partial(_found, key))
 
     def range(
         self,
-        _: Call,
+        call: Call,
         prefix: bytes | None,
         limit: int | None,
         after: bytes | None,
@@ -106,17 +107,18 @@ class KV:
     ) -> Later[Items]:
         answer = self._store.range(
             prefix or b"",
-            limit=_positive("limit", limit) or MAX_RANGE,
+            limit=MAX_RANGE if limit is None else limit,
             after=after,
-            revision=_positive("revision", revision),
+            revision=revision,
             stale=stale is True,
+            caller=call.caller,
             timeout=timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS),
         )
         return Later(answer, partial(_listed, revision))
 
     def history(
         self,
-        _: Call,
+        call: Call,
         key: bytes,
         prefix: bool | None,
         before: int | None,
@@ -127,9 +129,10 @@ class KV:
         answer = self._store.history(
             key,
             prefix=prefix is True,
-            before=_positive("before", before),
-            limit=_positive("limit", limit) or MAX_RANGE,
+            before=before,
+            limit=MAX_RANGE if limit is None else limit,
             stale=stale is True,
+            caller=call.caller,
             timeout=timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS),
         )
         return Later(answer, _happened)
@@ -137,19 +140,16 @@ class KV:
     async def watch(self, call: Call, key: bytes, prefix: bool | None, after: int | None) -> Reply:
         if call.send is None:
             raise CallError(EXPECTED_MORE)
-        if after is not None and after < 0:
-            raise invalid("after")
         with self._watches.watch(
-            key, prefix=prefix is True, after=after, send_now=call.send_now
+            key,
+            prefix=prefix is True,
+            after=after,
+            caller=call.caller,
+            encode=encode_changes,
+            send_now=call.send_now,
         ) as watch:
             while True:
                 await call.send(_change(await watch.next()))
-
-
-def _positive(name: str, value: int | None) -> int | None:
-    if value is not None and value < 1:
-        raise invalid(name)
-    return value
 
 
 def encode_changes(changes: Iterable[Change]) -> bytes:

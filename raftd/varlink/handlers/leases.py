@@ -8,15 +8,12 @@ from contextlib import AbstractContextManager, nullcontext
 import msgspec
 
 from raftd.api import leases as api
-from raftd.api.locks import MAX_NAME_BYTES, Locks
+from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
+from raftd.api.locks import Locks
 from raftd.api.sessions import Held, Session
-from raftd.state_machine.kv.locks import MAX_HOLDERS
 from raftd.state_machine.kv.queries import Claim, Lease
-from raftd.varlink.handlers.call import DEFAULT_TIMEOUT_MS, Call, Reply, invalid, timeout_seconds
+from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
-
-MAX_REASON = 1000
-"""Characters."""
 
 
 class Leases:
@@ -26,35 +23,37 @@ class Leases:
 
     async def grant(self, call: Call, ttl_ms: int, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return _held(await self._leases.grant(ttl_ms, uid=call.uid, timeout=timeout))
+        return _held(await self._leases.grant(ttl_ms, caller=call.caller, timeout=timeout))
 
     async def keep_alive(self, call: Call, lease: int, timeout_ms: int | None) -> Reply:
-        _check(lease)
+        within("lease", lease)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return _held(await self._leases.keep_alive(lease, uid=call.uid, timeout=timeout))
+        return _held(await self._leases.keep_alive(lease, caller=call.caller, timeout=timeout))
 
     async def revoke(self, call: Call, lease: int, timeout_ms: int | None) -> Reply:
-        _check(lease)
+        within("lease", lease)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return {"existed": await self._leases.revoke(lease, uid=call.uid, timeout=timeout)}
+        return {"existed": await self._leases.revoke(lease, caller=call.caller, timeout=timeout)}
 
     async def close(self, call: Call, lease: int, reason: str, timeout_ms: int | None) -> Reply:
-        _check(lease)
-        if not 1 <= len(reason) <= MAX_REASON:
-            raise invalid("reason")
+        within("lease", lease)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return {"existed": await self._leases.close(lease, reason, uid=call.uid, timeout=timeout)}
+        return {
+            "existed": await self._leases.close(lease, reason, caller=call.caller, timeout=timeout)
+        }
 
-    async def list(self, _: Call, stale: bool | None, timeout_ms: int | None) -> Reply:
+    async def list(self, call: Call, stale: bool | None, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        found = await self._leases.list(stale=stale is True, timeout=timeout)
+        found = await self._leases.list(stale=stale is True, caller=call.caller, timeout=timeout)
         return {"leases": [*map(_fields, found)]}
 
     async def locks(
-        self, _: Call, lock: bytes | None, stale: bool | None, timeout_ms: int | None
+        self, call: Call, lock: bytes | None, stale: bool | None, timeout_ms: int | None
     ) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        found = await self._locks.list(lock, stale=stale is True, timeout=timeout)
+        found = await self._locks.list(
+            lock, stale=stale is True, caller=call.caller, timeout=timeout
+        )
         return {"claims": [*map(_fields, found)]}
 
     async def session(
@@ -73,16 +72,11 @@ class Leases:
         """A client that does not read the replies may still rely on its session."""
         if call.send is None:
             raise CallError(EXPECTED_MORE)
-        if resume is not None:
-            _check(resume, "resume")
-        if lock is not None and not 0 < len(lock) <= MAX_NAME_BYTES:
-            raise invalid("lock")
-        if holders is not None and not 1 <= holders <= MAX_HOLDERS:
-            raise invalid("holders")
+        within("resume", resume)
         if lock is not None:
-            self._locks.check(lock, uid=call.uid)
+            self._locks.check(lock, holders, caller=call.caller)
         async with self._leases.session(
-            uid=call.uid,
+            caller=call.caller,
             resume=resume,
             ttl_ms=ttl_ms,
             reserve_ms=reserve_ms or 0,
@@ -96,7 +90,7 @@ class Leases:
             queue: AbstractContextManager[None] = nullcontext()
             if lock is not None:
                 queue = self._locks.queue(
-                    lock, session, process or b"", uid=call.uid, holders=holders or 1
+                    lock, session, process or b"", caller=call.caller, holders=holders or 1
                 )
             with queue:
                 while True:
@@ -104,13 +98,12 @@ class Leases:
                     await call.send(_state(session), patience=math.inf)
 
 
-def _check(lease: int, name: str = "lease") -> None:
-    if lease < 1:
-        raise invalid(name)
-
-
 def _fields(found: Lease | Claim) -> Reply:
-    return {**msgspec.structs.asdict(found), "closed": found.closed or None}
+    fields = msgspec.structs.asdict(found) | {"closed": found.closed or None}
+    fields.pop("privileged", None)
+    if not fields.get("client"):
+        fields.pop("client", None)
+    return fields
 
 
 def _held(held: Held) -> Reply:

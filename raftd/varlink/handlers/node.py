@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from raftd import __version__
+from raftd.api.limits import DEFAULT_TIMEOUT_MS, STATUS_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
-from raftd.node.admin.reports import LogEntry
-from raftd.node.node import Node
-from raftd.varlink.handlers.call import Call, Reply, invalid, timeout_seconds
-from raftd.varlink.handlers.members import STATUS_TIMEOUT_MS, Members, demand_privilege
+from raftd.varlink.handlers.call import Call, Reply, invalid
+from raftd.varlink.handlers.members import Members
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
 from raftd.varlink.protocol import NODE as INTERFACE
 
-TRANSFER_TIMEOUT_MS = 5000
 DEFAULT_COUNT = 100
 MAX_COUNT = 10_000
 """entries in one reply. With "more" there is no limit, and each reply has at most PAGE"""
@@ -21,44 +17,34 @@ PAGE = 1000
 
 
 class NodeCalls(Members):
-    """`reload` reads log levels and certificates again. Its exceptions are reported to the
-    caller."""
-
-    def __init__(self, node: Node, reload: Callable[[], None]) -> None:
-        super().__init__(node)
-        self._reload = reload
-
-    async def get_status(self, _: Call, timeout_ms: int | None) -> Reply:
+    async def get_status(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
-        return {"status": await self._node.status(timeout=timeout)}
+        return {"status": await self._cluster.status(caller=call.caller, timeout=timeout)}
 
     def get_version(self, _: Call) -> Reply:
-        return {"version": __version__, "node": self._node.name}
+        return {"version": __version__, "node": self._cluster.name}
 
     async def transfer_leadership(
         self, call: Call, name: str | None, timeout_ms: int | None
     ) -> Reply:
-        demand_privilege(call)
-        timeout = timeout_seconds(timeout_ms, TRANSFER_TIMEOUT_MS)
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
         try:
-            leader = await self._node.transfer_leadership(name, timeout=timeout)
+            leader = await self._cluster.transfer_leadership(
+                name, caller=call.caller, timeout=timeout
+            )
         except NoSuchMember:
             raise CallError(f"{INTERFACE}.NoSuchMember", {"name": name or ""}) from None
         return {"leader": leader}
 
     def reload(self, call: Call) -> Reply:
-        demand_privilege(call)
-        try:
-            self._reload()
-        except Exception as error:
-            raise CallError(f"{INTERFACE}.Refused", {"reason": str(error)}) from error
+        self._cluster.reload(caller=call.caller)
         return {}
 
-    def get_log_info(self, _: Call) -> Reply:
-        return {"info": self._node.log_info()}
+    def get_log_info(self, call: Call) -> Reply:
+        return {"info": self._cluster.log_info(caller=call.caller)}
 
-    async def get_log_entry(self, _: Call, index: int) -> Reply:
-        entry, payload = await self._node.log_entry(index)
+    async def get_log_entry(self, call: Call, index: int) -> Reply:
+        entry, payload = await self._cluster.log_entry(index, caller=call.caller)
         return {"entry": entry, "payload": payload}
 
     async def read_log(
@@ -73,17 +59,19 @@ class NodeCalls(Members):
             return await self._follow(call, first, count)
         return {"entries": await self._read(call, first, count)}
 
-    async def _read(self, call: Call, first: int | None, count: int) -> list[LogEntry]:
+    async def _read(self, call: Call, first: int | None, count: int) -> list[object]:
         """Return the entries. With "more", send them in pages and return only the last page."""
-        info = self._node.log_info()
+        info = self._cluster.log_info(caller=call.caller)
         first = max(info.first_index, info.last_index - count + 1 if first is None else first)
         last = min(info.last_index, first + count - 1)
-        entries: list[LogEntry] = []
+        entries: list[object] = []
         while first <= last:
             if entries and call.send is not None:
                 await call.send({"entries": entries})
                 entries = []
-            page = await self._node.log_entries(first, min(PAGE, last - first + 1))
+            page = await self._cluster.log_entries(
+                first, min(PAGE, last - first + 1), caller=call.caller
+            )
             if not page:
                 break
             entries += page
@@ -93,7 +81,7 @@ class NodeCalls(Members):
     async def _follow(self, call: Call, first: int | None, count: int) -> Reply:
         if call.send is None:
             raise CallError(EXPECTED_MORE)
-        follower = self._node.log_follower(first, count)
+        follower = self._cluster.log_follower(first, count, caller=call.caller)
         while True:
             entries = await follower.next()
             for start in range(0, len(entries), PAGE):

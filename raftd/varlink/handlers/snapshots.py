@@ -2,39 +2,31 @@
 
 from __future__ import annotations
 
-from raftd.node.node import Node
-from raftd.varlink.handlers.call import Call, Reply, invalid
-from raftd.varlink.protocol import EXPECTED_MORE, PERMISSION_DENIED, CallError
+from raftd.api.cluster import Cluster
+from raftd.varlink.handlers.call import Call, Reply
+from raftd.varlink.protocol import EXPECTED_MORE, CallError
 
 PIECE = 256 << 10
 """bytes in one reply"""
 
 
 class Snapshots:
-    """All users of the socket may read snapshots, because they may also read every key."""
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
 
     async def take(self, call: Call) -> Reply:
-        if not call.privileged:
-            raise CallError(PERMISSION_DENIED)
-        return {"snapshot": await self._node.take_snapshot()}
+        return {"snapshot": await self._cluster.take_snapshot(caller=call.caller)}
 
     async def reseed(self, call: Call) -> Reply:
-        if not call.privileged:
-            raise CallError(PERMISSION_DENIED)
-        return {"snapshot": await self._node.reseed()}
+        return {"snapshot": await self._cluster.reseed(caller=call.caller)}
 
-    def list(self, _: Call) -> Reply:
-        return {"snapshots": self._node.snapshot_list()}
+    def list(self, call: Call) -> Reply:
+        return {"snapshots": self._cluster.snapshots(caller=call.caller)}
 
     async def fetch(self, call: Call, at: int | None) -> Reply:
         if call.send is None:
             raise CallError(EXPECTED_MORE)
-        if at is not None and at < 1:
-            raise invalid("at")
-        async with self._node.state(at) as state:
+        async with self._cluster.state(at, caller=call.caller) as state:
             await call.send({"snapshot": state.info})
             offset = 0
             while True:

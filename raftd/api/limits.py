@@ -1,4 +1,4 @@
-"""Limits for the clients of the socket, for each and for all together."""
+"""Limits for the clients of a listener, for each and for all together: `Limits`, `Memory`."""
 
 from __future__ import annotations
 
@@ -6,17 +6,45 @@ from typing import Self
 
 import msgspec
 
-from raftd.varlink import protocol
+from raftd.errors import Invalid
 
+DEFAULT_TIMEOUT_MS = 5000
+STATUS_TIMEOUT_MS = 1000
+MAX_TIMEOUT_MS = 60_000
+MAX_MESSAGE_BYTES = 4 << 20
+"""bytes of one call, unless entries may be larger"""
 LITTLE = 64 << 10
 """bytes that a connection may hold when memory is short"""
+
+
+class OutOfRange(Invalid):
+    """A number or a size that no call may have."""
+
+    def __init__(self, parameter: str, least: int, most: int) -> None:
+        super().__init__(f"{parameter} must be between {least} and {most}")
+        self.parameter = parameter
+
+
+def within(parameter: str, value: int | None, least: int = 1, most: int = 2**63 - 1) -> None:
+    """Raises OutOfRange, unless `value` is None."""
+    if value is not None and not least <= value <= most:
+        raise OutOfRange(parameter, least, most)
+
+
+def timeout_seconds(timeout_ms: int | None, default_ms: int) -> float:
+    """Return the timeout in seconds, at most MAX_TIMEOUT_MS. Raises OutOfRange."""
+    if timeout_ms is None:
+        return default_ms / 1000
+    if timeout_ms < 1:
+        raise OutOfRange("timeout_ms", 1, MAX_TIMEOUT_MS)
+    return min(timeout_ms, MAX_TIMEOUT_MS) / 1000
 
 
 class Limits(msgspec.Struct, frozen=True):
     """Times in seconds."""
 
     connections: int = 1024
-    message_bytes: int = protocol.MAX_MESSAGE_BYTES
+    message_bytes: int = MAX_MESSAGE_BYTES
     """one call. A connection is not read while its unanswered calls and unsent replies have as
     many bytes"""
     in_flight: int = 1024
@@ -36,7 +64,7 @@ class Limits(msgspec.Struct, frozen=True):
     def for_entries(cls, entry_bytes: int, connections: int) -> Self:
         """Return limits with which a command of `entry_bytes` fits into a call. One that is a
         little larger is still read, and answered with TooLarge."""
-        message_bytes = max(protocol.MAX_MESSAGE_BYTES, 2 * entry_bytes + (64 << 10))
+        message_bytes = max(MAX_MESSAGE_BYTES, 2 * entry_bytes + (64 << 10))
         return cls(connections=connections, message_bytes=message_bytes)
 
 

@@ -7,9 +7,10 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 
 
 class Owner(NamedTuple):
-    """The process that opened a connection, and its user."""
+    """The process that opened a connection, and its user. For a remote client, `uid` is its name,
+    and `pid` a number for its host."""
 
-    uid: int
+    uid: int | str
     pid: int
 
 
@@ -24,7 +25,7 @@ class Turns(Generic[T]):
     """Connections that wait for their turn."""
 
     def __init__(self) -> None:
-        self._users: OrderedDict[int, OrderedDict[int, OrderedDict[T, None]]] = OrderedDict()
+        self._users: OrderedDict[int | str, OrderedDict[int, OrderedDict[T, None]]] = OrderedDict()
 
     def __bool__(self) -> bool:
         return bool(self._users)

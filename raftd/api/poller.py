@@ -2,7 +2,7 @@
 
 Calls that arrive on several sockets at the same time are started together, so that their writes
 become one batch in the log. If there are too many for one turn of the event loop, the rest waits
-for the next turn. raftd.varlink.turns decides the order.
+for the next turn. raftd.scheduler.turns decides the order.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Protocol
 import trio
 
 from raftd.scheduler.scheduler import Scheduler
-from raftd.varlink.turns import Owner, Turns
+from raftd.scheduler.turns import Owner, Turns
 
 _CALLS_PER_TURN = 128
 _CHECK_SECONDS = 1.0

@@ -1,0 +1,143 @@
+"""Who may do what. Each call of raftd.api has a `Caller`, and passes it to a `check` function here.
+
+                                       administrator   other local user   remote client
+    see the status; use own leases          yes              yes              yes
+    read and write keys                     yes              yes              yes
+    read keys under raftd/                  yes              yes
+    see log, snapshots, leases, locks       yes              yes
+    close the lease of another user         yes              yes
+    write keys under raftd/                 yes
+    touch an administrator's lease or lock  yes
+    change the cluster                      yes
+
+Administrators are root and the user that the daemon runs as. Keys under raftd/ decide where root
+runs services and jobs. Whether a write touches an administrator's lock depends on the state in
+which it is applied, so raftd.state_machine.kv.guards enforces that rule.
+"""
+
+from __future__ import annotations
+
+import os
+from enum import Enum
+
+import msgspec
+
+from raftd.errors import Code, NotPermitted, Refused
+from raftd.scheduler.turns import Owner
+from raftd.state_machine.kv import commands, queries
+from raftd.state_machine.kv.commands import BaseCommand
+from raftd.state_machine.kv.queries import Lease, Query
+from raftd.state_machine.kv.writers import NO_USER, is_administrator
+
+PREFIX = b"raftd/"
+
+
+class Caller(msgspec.Struct, frozen=True, gc=False):
+    """A local user, or the remote `client`. `process` gives no rights: the processes of a user
+    take turns."""
+
+    uid: int
+    client: str = ""
+    process: int = 0
+
+    @classmethod
+    def remote(cls, client: str, process: int = 0) -> Caller:
+        assert client, "a remote client has a name"
+        return cls(NO_USER, client, process)
+
+    @classmethod
+    def of(cls, owner: Owner) -> Caller:
+        who, process = owner
+        return cls.remote(who, process) if isinstance(who, str) else cls(who, "", process)
+
+    @property
+    def is_administrator(self) -> bool:
+        return is_administrator(self.uid, DAEMON.uid)
+
+
+DAEMON = Caller(os.geteuid())
+"""The daemon itself. Its reads do not wait behind those of clients."""
+
+
+class Action(Enum):
+    STATUS = "see the status"
+    LEASE = "use leases"
+    READ = "read keys"
+    WRITE = "write keys"
+    INSPECT = "see the log, snapshots, or others' leases"
+    ADMINISTER = "administer the cluster"
+
+
+def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = False) -> None:
+    """Raises NotPermitted. READ and WRITE are about `key`, or all keys that start with it."""
+    if caller.is_administrator:
+        return
+    if key.startswith(PREFIX) or (prefix and PREFIX.startswith(key)):
+        if caller.client:
+            raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for local users')
+        if action is Action.WRITE:
+            raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for root: use sudo')
+    if caller.client and action in {Action.INSPECT, Action.ADMINISTER}:
+        raise NotPermitted(f"a remote client may not {action.value}: use raftctl on a member")
+    if action is Action.ADMINISTER:
+        raise NotPermitted(f"only root and the daemon's own user may {action.value}: use sudo")
+
+
+def check_command(caller: Caller, command: BaseCommand) -> None:
+    """Raises NotPermitted. Both branches of a transaction count."""
+    if caller.is_administrator:
+        return
+    match command:
+        case commands.Put() | commands.Delete():
+            check(caller, Action.WRITE, command.key)
+        case commands.DeletePrefix():
+            check(caller, Action.WRITE, command.prefix, prefix=True)
+        case commands.Get() | commands.Range():
+            check_query(caller, command)
+        case commands.Txn():
+            for compare in command.compare:
+                if compare.subject == "held":
+                    check(caller, Action.READ, compare.key + b"/", prefix=True)
+                else:
+                    check(caller, Action.READ, compare.key)
+            for operation in (*command.then, *command.otherwise):
+                check_command(caller, operation)
+        case commands.LeaseGrant() | commands.LeaseRevoke() | commands.LeaseClose():
+            check(caller, Action.LEASE)
+        case _:
+            check(caller, Action.ADMINISTER)
+
+
+def check_query(caller: Caller, query: Query) -> None:
+    """Raises NotPermitted."""
+    if not caller.client:
+        return
+    match query:
+        case commands.Get():
+            check(caller, Action.READ, query.key)
+        case commands.Range():
+            check(caller, Action.READ, query.prefix, prefix=True)
+        case queries.History():
+            check(caller, Action.READ, query.key, prefix=query.prefix)
+        case queries.Past():
+            for _, read in query.reads:
+                check_query(caller, read)
+        case _:
+            check(caller, Action.INSPECT)
+
+
+def check_owner(caller: Caller, lease: Lease) -> None:
+    """Raises Refused unless `caller` may keep the lease alive, revoke it, or resume its session."""
+    is_own = (lease.uid, lease.client) == (caller.uid, caller.client) and not lease.privileged
+    if not (is_own or caller.is_administrator):
+        raise Refused(f"lease {lease.id} belongs to another user", code=Code.NOT_OWNER)
+
+
+def check_close(caller: Caller, lease: Lease) -> None:
+    """Raises NotPermitted, Refused. To close a lease may stop a command of its user."""
+    if caller.is_administrator:
+        return
+    if caller.client:
+        check_owner(caller, lease)
+    elif lease.privileged or is_administrator(lease.uid, DAEMON.uid):
+        raise NotPermitted(f"lease {lease.id} belongs to root or the daemon's own user: use sudo")

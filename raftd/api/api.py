@@ -1,0 +1,32 @@
+"""`Api`: the only way from a protocol to the node. The daemon builds one for all its listeners.
+
+Each call names its `Caller` (access.py), has its numbers and sizes checked (limits.py), and fails
+with an exception of raftd.errors, which has a code. A listener has its own `Budget` (budget.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftd.api.cluster import Cluster
+from raftd.api.leases import Leases
+from raftd.api.locks import Locks
+from raftd.api.members import Members
+from raftd.api.session_files import SessionFiles
+from raftd.api.store import Store
+from raftd.api.watches import Watches
+from raftd.node.node import Node
+
+
+class Api:
+    """`reload` reads log levels and certificates again."""
+
+    def __init__(
+        self, node: Node, *, reload: Callable[[], None], files: SessionFiles | None = None
+    ) -> None:
+        self.store = Store(node)
+        self.watches = Watches(node)
+        self.leases = Leases(node, self.store, files=files)
+        self.locks = Locks(node, self.store, self.watches)
+        self.cluster = Cluster(node, reload)
+        self.members = Members(node)

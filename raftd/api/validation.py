@@ -1,0 +1,45 @@
+"""`validate` keeps out of the log what no node could decode, or every node would call invalid."""
+
+from __future__ import annotations
+
+from raftd.api.limits import within
+from raftd.errors import Invalid
+from raftd.state_machine.kv import commands
+from raftd.state_machine.kv.commands import MAX_REASON, BaseCommand
+from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, problem_with
+
+
+def validate(command: BaseCommand) -> None:
+    """Raises Invalid."""
+    if isinstance(command, (commands.Put, commands.Delete)):
+        if not 0 < len(command.key) <= MAX_KEY_BYTES:
+            raise Invalid(KEY_PROBLEM)
+    elif isinstance(command, commands.Txn):
+        if (problem := problem_with(command)) is not None:
+            raise Invalid(problem)
+    elif isinstance(command, commands.Get | commands.Range | commands.DeletePrefix):
+        raise Invalid("this operation is only for transactions")
+    _numbers(command)
+
+
+def _numbers(command: BaseCommand) -> None:
+    match command:
+        case commands.Put():
+            within("lease", command.lease, 0)
+        case commands.Range() | commands.DeletePrefix():
+            within("limit", command.limit, 0)
+        case commands.Txn():
+            for compare in command.compare:
+                if isinstance(compare.operand, int):
+                    within(compare.subject, compare.operand, -(2**63))
+            for operation in (*command.then, *command.otherwise):
+                _numbers(operation)
+        case commands.LeaseGrant():
+            within("ttl_ms", command.ttl_ms)
+            within("lease", command.id, 0)
+        case commands.LeaseRevoke():
+            within("lease", min(command.ids, default=0), 0)
+            within("lease", max(command.ids, default=0), 0)
+        case commands.LeaseClose():
+            within("lease", command.id, 0)
+            within("reason", len(command.reason), 1, MAX_REASON)
