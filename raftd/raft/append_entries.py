@@ -95,13 +95,17 @@ def send_heartbeats(state: State, now: float, *, to_all: bool = False) -> None:
     only to entries that the follower has acknowledged, so it can accept them at once."""
     interval = state.settings.heartbeat_interval
     for peer, progress in state.progress.items():
-        if not to_all and now - progress.last_sent < interval / 2:
-            continue
-        prev_log_index = progress.match_index
-        prev_log_term = state.log.term(prev_log_index)
-        if prev_log_term is None:
-            prev_log_index = prev_log_term = 0
-        _send(state, now, peer, progress, prev_log_index, prev_log_term, ())
+        if to_all or now - progress.last_sent >= interval / 2:
+            send_heartbeat(state, now, peer, progress)
+
+
+def send_heartbeat(state: State, now: float, peer: str, progress: Progress) -> None:
+    prev_log_index = progress.match_index
+    progress.told_commit = min(state.commit_index, prev_log_index)
+    prev_log_term = state.log.term(prev_log_index)
+    if prev_log_term is None:
+        prev_log_index = prev_log_term = 0
+    _send(state, now, peer, progress, prev_log_index, prev_log_term, ())
 
 
 def _send(

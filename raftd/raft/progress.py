@@ -46,6 +46,7 @@ class Progress:
         "snapshot_index",
         "snapshot_offset",
         "sure_id",
+        "told_commit",
     )
 
     def __init__(self, next_index: int, now: float) -> None:
@@ -69,6 +70,8 @@ class Progress:
         self.answers = True
         """Whether the latest request that has ended was answered."""
         self.last_sent = float("-inf")
+        self.told_commit = 0
+        """The commit index that the follower learns from the latest heartbeat."""
         self.acknowledged_id = 0
         """Newest answered request of this term. It proves that this server led when it sent it."""
         self.snapshot_index = 0

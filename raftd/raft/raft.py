@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar, assert_never
 
 from raftd.raft import (
     append_entries,
+    commit_notice,
     install_snapshot,
     membership,
     read_index,
@@ -319,6 +320,7 @@ class Raft:
             read_index.confirm(state)
             read_index.send_round(state, now)
             read_index.confirm(state)  # a leader without other voters needs no response
+        commit_notice.tell_followers(state, now)
 
     def _leading(self, transfer_note: str | None) -> State:
         state = self.state

@@ -78,6 +78,8 @@ class Settings(msgspec.Struct, frozen=True):
 
     A leader with more than `max_uncommitted_bytes` of uncommitted entries refuses new commands.
     `tail_bytes` limits how many saved and committed entries stay in memory for followers.
+    A busy leader waits `commit_notice_pause` for another entry before it tells followers of a
+    commit. With None, they learn of it with the next entry or heartbeat, as in the paper.
     """
 
     election_timeout: tuple[float, float] = (1.0, 2.0)
@@ -87,6 +89,7 @@ class Settings(msgspec.Struct, frozen=True):
     max_uncommitted_bytes: int = 64 << 20
     tail_bytes: int = 16 << 20
     snapshot_chunk_bytes: int = 256 << 10
+    commit_notice_pause: float | None = 0.01
 
 
 class PendingRead:
@@ -113,6 +116,15 @@ class Transfer:
         self.deadline = deadline
         self.resign = resign
         self.sent = False
+
+
+class Notice(msgspec.Struct):
+    """When a leader tells followers of its last commit: see commit_notice.py."""
+
+    committed_at: float | None = None
+    """Since when the whole log is committed."""
+    pause: float = 0.0
+    deadline: float = math.inf
 
 
 class State:
@@ -177,6 +189,7 @@ class State:
         self.term_start_index = 0
         self.heartbeat_deadline = math.inf
         self.quorum_deadline = math.inf
+        self.notice = Notice()
         self.reads: list[PendingRead] = []
         self.transfer: Transfer | None = None
         self.next_request_id = 1

@@ -10,10 +10,8 @@ from raftd.raft.state import LEADER, State
 def next_deadline(state: State) -> float:
     if state.role is not LEADER:
         return state.election_deadline
-    transfer = state.transfer
-    if transfer is not None:
-        return min(state.heartbeat_deadline, state.quorum_deadline, transfer.deadline)
-    return min(state.heartbeat_deadline, state.quorum_deadline)
+    deadline = min(state.heartbeat_deadline, state.quorum_deadline, state.notice.deadline)
+    return deadline if state.transfer is None else min(deadline, state.transfer.deadline)
 
 
 def timed_out(state: State, now: float) -> None:

@@ -12,7 +12,7 @@ import pytest
 from raftd.raft.configuration import Configuration, decode, encode
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
-from raftd.raft.state import HardState, Role
+from raftd.raft.state import HardState
 from tests.raft import rpcs
 from tests.raft.lone import FIVE, THREE, answer
 from tests.raft.network import Network
@@ -100,7 +100,7 @@ def test_a_joint_election_needs_both_majorities() -> None:
         network = Network(JOINT)
         network.tick("n1")
         exchange(network, *voters)
-        assert (network["n1"].state.role is Role.LEADER) is wins, voters
+        assert ("n1 leads term 1" in network["n1"].texts) is wins, voters
 
 
 def test_a_joint_commit_needs_both_majorities() -> None:

@@ -45,7 +45,7 @@ def test_the_specification_allows_the_whole_trace() -> None:
     for name in ("InitState", "BecomeLeader", "BecomeFollower", "Commit", "Replicate", "Ready"):
         assert counts[name] > len(SEEDS), name
     assert counts["ReceiveRequestVoteResponse"]
-    assert counts["InitState"] > 4 * len(SEEDS), "some have started again"
+    assert counts["InitState"] > sum(plan(seed).nodes for seed in SEEDS), "some have started again"
 
 
 def test_a_trace_does_not_change_the_run() -> None:
