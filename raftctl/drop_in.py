@@ -32,6 +32,10 @@ ExecStopPost=-+{command} --ended
 
 def install(unit: str, words: Sequence[str]) -> Path:
     """`words` is the command that decides whether the service runs here. Returns the new file."""
+    for word in words:
+        if not word.isprintable() or {*word} & {*"\"'\\"}:
+            sentence = f"cannot write {word!r} into a unit file: use a path without quotes,"
+            raise Failure(f"{sentence} backslashes and control characters", ExitCode.USAGE)
     check_loaded(unit, _systemctl("show", "-P", "LoadState", unit))
     path = Path(_PATH.format(unit))
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")

@@ -2,7 +2,8 @@
 
 The key raftd/jobs/NAME has the last run of a job, as JSON. A host claims the next run by changing
 this key, unless somebody else has changed it meanwhile. So no two hosts can claim the same run. The
-end of a run is written to the same key, whose history thus shows the earlier runs.
+end of a run is written to the same key, whose history thus shows the earlier runs. A run that
+repeats a failed one belongs to the same period, so it does not delay the next one.
 
 A run begins when the leader puts its claim into the log, by the leader's clock. This clock also
 decides whether the next one is due. If the clock of this host or of most others is quite different,
@@ -16,12 +17,12 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from raftctl import encoding, keys, units
+from raftctl import encoding, keys, losses, units
 from raftctl.completion import JOBS
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.session import Session
-from raftd.client.protocol import KV, NODE
+from raftd.client.protocol import KV
 
 if TYPE_CHECKING:
     from raftctl.answers import Event, Status
@@ -31,7 +32,6 @@ T = TypeVar("T")
 SUCCESS = "success"
 _PATIENCE_S = 30.0
 _PAUSE_S = 0.25
-_STATUS_TIMEOUT_MS = 1000
 _PASSING = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
 """These end soon after a boot, an election or a restart of raftd."""
 
@@ -46,6 +46,18 @@ class Run(NamedTuple):
     revision: int
     ended_ms: int | None = None
     result: str | None = None
+    retry: int = 0
+    """How many runs of its period came before it."""
+    period_began_ms: int = 0
+    boot: str = ""
+    process: str = ""
+    """See raftctl.losses."""
+    lost: str | None = None
+    """Why no end can be expected, if somebody has asked `Losses`."""
+
+    @property
+    def has_failed(self) -> bool:
+        return self.lost is not None or self.result not in {None, SUCCESS}
 
 
 class Job:
@@ -59,8 +71,9 @@ class Job:
         own = session.timeout
         self._patience = min(_PATIENCE_S, every_ms / 10_000) if own is None else own
 
-    def claim(self, run: str) -> Run | None:
-        """Claim the next run, and give it the id `run`, which no other run has.
+    def claim(self, run: str, *, retries: int = 0, waits: bool = False) -> Run | None:
+        """Claim the next run, and give it the id `run`, which no other run has. A failed run is
+        repeated so often in a period as `retries` says. `waits`: this process waits for the end.
 
         Returns None if this host must run the job now. If it is not due yet, returns the last run.
         Raises Failure if nobody can tell.
@@ -71,10 +84,17 @@ class Job:
                 last = last_run(self._session, self._name)
                 if last is not None and last.id == run:
                     return None  # an earlier attempt has succeeded, but its answer was lost
-                now_ms = self._leaders_time_ms()
+                known = losses.Losses(self._session)
+                now_ms = self._leaders_time_ms(known.status)
+                record = {"run": run, "every_ms": self._every_ms, "boot": losses.this_boot()}
+                if waits:
+                    record["process"] = losses.this_process()
                 if last is not None and not self._is_due(last, now_ms):
-                    return last
-                if self._replace(last, {"run": run, "every_ms": self._every_ms}):
+                    last = last._replace(lost=known.why(last))
+                    if not last.has_failed or last.retry >= retries:
+                        return last
+                    record |= _period(last, last.retry + 1)
+                if self._replace(last, record):
                     return None
 
         return self._patiently(attempt)
@@ -86,7 +106,7 @@ class Job:
             last = last_run(self._session, self._name)
             if last is not None and last.id.startswith(run) and last.result is None:
                 record = {"run": last.id, "every_ms": last.every_ms, "started_ms": last.started_ms}
-                self._replace(last, record | {"result": result})
+                self._replace(last, record | _period(last, last.retry) | {"result": result})
 
         self._patiently(attempt)
 
@@ -104,7 +124,7 @@ class Job:
             time.sleep(_PAUSE_S)
 
     def _is_due(self, last: Run, now_ms: int) -> bool:
-        age_ms = now_ms - last.started_ms
+        age_ms = now_ms - last.period_began_ms
         if -age_ms * 10 > self._every_ms:
             raise Failure(
                 f"the last run began in the future, at {units.moment(last.started_ms)}; if the"
@@ -112,9 +132,7 @@ class Job:
             )
         return age_ms >= self._every_ms
 
-    def _leaders_time_ms(self) -> int:
-        parameters = {"timeout_ms": _STATUS_TIMEOUT_MS}
-        status: Status = self._session.call(f"{NODE}.GetStatus", parameters)["status"]
+    def _leaders_time_ms(self, status: Status) -> int:
         own_ms = time.time_ns() // 1_000_000
         leader = status.get("leader")
         clocks = {each["name"]: each.get("clock_ms") for each in status["members"]}
@@ -147,6 +165,11 @@ class Job:
             "timeout_ms": self._session.timeout_ms,
         }
         return self._session.call(f"{KV}.Txn", parameters, changes=True)["succeeded"] is True
+
+
+def _period(run: Run, retry: int) -> dict[str, int]:
+    """What a record says about a retry in the period of `run`."""
+    return {"retry": retry, "period_began_ms": run.period_began_ms} if retry else {}
 
 
 def last_run(session: Session, name: str) -> Run | None:
@@ -184,14 +207,19 @@ def _run(name: str, event: Event) -> Run | None:
     try:
         record = json.loads(encoding.from_wire(value))
         has_ended = "result" in record
+        started_ms = int(record["started_ms"]) if has_ended else event["time_ms"]
         return Run(
             id=str(record["run"]),
             node=event["node"],
             every_ms=int(record["every_ms"]),
-            started_ms=int(record["started_ms"]) if has_ended else event["time_ms"],
+            started_ms=started_ms,
             revision=event["revision"],
             ended_ms=event["time_ms"] if has_ended else None,
             result=str(record["result"]) if has_ended else None,
+            retry=int(record.get("retry", 0)),
+            period_began_ms=int(record.get("period_began_ms", started_ms)),
+            boot=str(record.get("boot", "")),
+            process=str(record.get("process", "")),
         )
     except (LookupError, TypeError, ValueError):
         sentence = f"the key {JOBS}{name} has no run of a job; `raftctl kv delete` removes it"

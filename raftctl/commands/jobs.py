@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -13,6 +14,7 @@ from raftctl.completion import complete_jobs
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs import SUCCESS, Run
+from raftctl.losses import Losses
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column, Row
@@ -38,7 +40,8 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
     """Show the last run of each job, or the last runs of NAME.
 
     These are the jobs of `raftctl once`. A job is overdue if it has not run for twice its period:
-    look at its timer and at `systemctl --failed` on all hosts.
+    look at its timer and at `systemctl --failed` on all hosts. A run is lost if its host has
+    rebooted before its end, or has not answered for 15 seconds.
 
     To forget a job, or to let it run again in this period, use `raftctl kv delete
     raftd/jobs/NAME`.
@@ -53,6 +56,7 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
         if not runs:
             sentence = f'no run of "{name}" is known: `raftctl jobs` lists all jobs'
             raise Failure(sentence, ExitCode.NOT_FOUND)
+    runs = [*_with_losses(runs, Losses(session))]
     now_ms = time.time_ns() // 1_000_000
     printer = session.printer
     if session.json:
@@ -65,6 +69,19 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
     else:
         printer.lines(["no job has run"])
+
+
+def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[str, Run]]:
+    """Only the newest run of a job can record its end. An older one without an end was lost if
+    the next one has repeated it."""
+    newer: dict[str, Run] = {}
+    for job, run in runs:
+        if job in newer:
+            lost = "it was repeated" if newer[job].retry and run.result is None else None
+        else:
+            lost = losses.why(run)
+        newer[job] = run
+        yield job, run._replace(lost=lost)
 
 
 def _is_overdue(run: Run, now_ms: int) -> bool:
@@ -80,6 +97,8 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
         status = Cell("success")
     elif run.result is not None:
         status = Cell(f"FAILED: {run.result}", "bad")
+    elif run.lost is not None:
+        status = Cell(f"lost: {run.lost}", "bad")
     elif age_ms < run.every_ms:
         status, duration_ms = Cell("running"), age_ms
     else:
@@ -94,13 +113,15 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
 
 
 def _as_json(job: str, run: Run) -> dict[str, Any]:
-    """A run without `result` has not ended, or its host has failed."""
+    """A run without `result` has not ended, or is `lost`."""
     found = {
         "job": job,
         "node": run.node,
         "started_ms": run.started_ms,
         "ended_ms": run.ended_ms,
         "result": run.result,
+        "lost": run.lost,
+        "retry": run.retry or None,
         "every_ms": run.every_ms,
     }
     return {name: value for name, value in found.items() if value is not None}

@@ -8,17 +8,19 @@ import secrets
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import click
 
 from raftctl import discovery, ttl, units
-from raftctl.completion import complete_files, complete_jobs, complete_services
+from raftctl.completion import JOBS, complete_files, complete_jobs, complete_services
 from raftctl.elect.unit import full_name
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.jobs import SUCCESS, Job
+from raftctl.jobs import SUCCESS, Job, Run
 from raftctl.options import Runner, pass_session
 from raftctl.session import Session
+from raftctl.text import clean
 
 _NOTES = """Without COMMAND, it only says whether this host must run the job now: 0 yes, 123
 no, because it has run already, 255 unknown. With 0, the job counts as run. If
@@ -26,9 +28,10 @@ there is no quorum, it tries again for a tenth of the period, but for at most 30
 seconds (--timeout).
 
 A run counts from its beginning, whatever becomes of it. If it fails, or its
-host does, the job runs again in the next period. If it takes longer than the
-period, the next run begins beside it, unless the job itself uses `raftctl
-lock`."""
+host does, the job runs again in the next period, or with --retry at its next
+start on any host. If it takes longer than the period, or is repeated because
+its host is only cut off, the next run begins beside it. A job that takes a
+lock prevents that."""
 
 
 class _Once(Runner):
@@ -56,6 +59,14 @@ class _Once(Runner):
     help="The period, such as 20h. Choose a bit less than the timer has.",
 )
 @click.option(
+    "--retry",
+    "retries",
+    type=click.IntRange(0, 1000),
+    default=0,
+    metavar="N",
+    help="Let later starts repeat a failed or lost run, N times in a period (0).",
+)
+@click.option(
     "--install",
     metavar="UNIT",
     shell_complete=complete_services,
@@ -74,6 +85,7 @@ def once(
     name: str | None,
     command: tuple[str, ...],
     every: int | None,
+    retries: int,
     install: str | None,
     uninstall: str | None,
     ended: bool,
@@ -97,7 +109,7 @@ def once(
         if every is None:
             raise click.UsageError("Give the period: --every TIME.")
     if install is not None:
-        _install(session, install, name, every)
+        _install(session, install, name, every, retries)
         return ExitCode.OK
     with _or_cannot_tell():
         job = Job(session, name, every * 1000)
@@ -105,17 +117,38 @@ def once(
             _end(job, f"{os.environ['INVOCATION_ID']}.", _result())
             return ExitCode.OK
         run = f"{os.environ.get('INVOCATION_ID', '')}.{secrets.token_hex(8)}"
-        last = job.claim(run)
+        last = job.claim(run, retries=retries, waits=bool(command))
     if last is None and command:
         return _run(job, run, command)
     if last is None:
         if session.printer.terminal:  # not in scripts and crontabs
             session.printer.lines([f"{name} is due: run it now, because it counts as run"])
         return ExitCode.OK
-    if command:
-        return ExitCode.OK
-    began = units.moment(last.started_ms)
-    raise Failure(f"{name} is not due: {last.node} has run it at {began}", ExitCode.NOT_DUE)
+    return _skip(name, last, has_command=bool(command))
+
+
+def _skip(name: str, last: Run, *, has_command: bool) -> int:
+    if not has_command:
+        raise Failure(_not_due(name, last), ExitCode.NOT_DUE)
+    if last.has_failed:
+        _warn(_not_due(name, last))
+    return ExitCode.OK
+
+
+def _not_due(name: str, last: Run) -> str:
+    sentence = f"{name} is not due: {last.node} has run it at {units.moment(last.started_ms)}"
+    if not last.has_failed:
+        return sentence
+    how = f"is lost ({last.lost})" if last.lost else f"has failed ({last.result})"
+    return (
+        f"{sentence}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or"
+        f" `raftctl kv delete {JOBS}{name}` and start it again"
+    )
+
+
+def _warn(sentence: str) -> None:
+    with suppress(OSError):
+        print(f"raftctl: {clean(sentence)}", file=sys.stderr)
 
 
 @contextmanager
@@ -152,8 +185,7 @@ def _end(job: Job, run: str, result: str) -> None:
     try:
         job.end(run, result)
     except Failure as failure:
-        with suppress(OSError):
-            print(f"raftctl: the end of the job is not recorded: {failure}", file=sys.stderr)
+        _warn(f"the end of the job is not recorded: {failure}")
 
 
 def _result() -> str:
@@ -165,19 +197,22 @@ def _result() -> str:
     return f"signal {status}" if result in {"signal", "core-dump"} else result
 
 
-def _install(session: Session, unit: str, name: str, every: int) -> None:
+def _install(session: Session, unit: str, name: str, every: int, retries: int) -> None:
     from raftctl import drop_in  # noqa: PLC0415 - rarely needed
 
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
-    chosen = {"node": session.node, "socket": session.socket, "timeout": session.timeout}
+    socket = session.socket and Path(session.socket).absolute()
+    chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}
     words = [f"--{option}={value}" for option, value in chosen.items() if value is not None]
     period = ttl.text(every)
     command = ["/usr/bin/raftctl", *words, "once", name, "--every", period]
+    command += ["--retry", str(retries)] if retries else []
     path = drop_in.install(unit, command)
     if session.json:
         session.printer.json({"file": str(path), "job": name})
     else:
-        rule = f"This host starts {unit} only if no host did so in the last {period}."
+        rule = f"This host starts {unit} only if no host did so in the last {period}"
+        rule += ", or to repeat a failed run." if retries else "."
         session.printer.lines([f"{path}  written", rule, "Do the same on the other hosts."])
 
 
