@@ -10,6 +10,7 @@ from raftctl.completion import complete_members
 from raftctl.elect import survey
 from raftctl.elect.candidates import DRAINED, WAITS, Candidate
 from raftctl.elect.survey import Survey
+from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
@@ -53,6 +54,7 @@ def _move_units(session: Session, who: str) -> list[tuple[str, Candidate]]:
     and who has them now."""
     if not survey.units(session, stale=True):
         return []  # without a quorum, a cluster that runs no units can be drained, too
+    # The node writes this key too, but a moment later, and not if its version is older.
     key = {"key": _key(who), "value": "", "timeout_ms": session.timeout_ms}
     session.call(f"{KV}.Put", key, changes=True)
     had = [unit for unit, each in Survey(session).units.items() if each[0].node == who]
@@ -75,7 +77,11 @@ def undrain(session: Session, name: str | None) -> None:
     who = _call(session, "Undrain", name, {})
     if who in below(session, DRAINED, {"stale": True}):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
-        session.call(f"{KV}.Delete", key, changes=True)
+        try:
+            session.call(f"{KV}.Delete", key, changes=True)
+        except Failure:
+            if survey.units(session, stale=True):  # otherwise the node may do it later
+                raise
     if session.json:
         session.printer.json({"name": who, "drained": False})
     else:

@@ -19,6 +19,7 @@ import trio
 
 import raftd
 from raftd.api.api import Api
+from raftd.api.own_keys import keep_own_keys
 from raftd.api.session_files import SessionFiles
 from raftd.config import config as configuration
 from raftd.config import credentials
@@ -221,6 +222,7 @@ async def _serve(
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(socket)
+        nursery.start_soon(keep_own_keys, node, api.store, os.environb.get(b"BOOT_ID"))
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.makes_progress)
         log.info(

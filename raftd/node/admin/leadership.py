@@ -46,6 +46,8 @@ class Leadership:
         self._state = core.state
         self._peers = peers
         self._period = PERIOD * core.settings.raft.election_timeout[1]
+        self.drain_changed = trio.lowlevel.ParkingLot()
+        """Wakes tasks when this node was drained or undrained."""
 
     # ---- handing over
 
@@ -155,6 +157,7 @@ class Leadership:
             raise Refused(f"cannot save this: {error}") from error
         log.info("%s is %s", name, "drained" if drained else "no longer drained")
         self._core.health.update()
+        self.drain_changed.unpark_all()
         if drained:
             await transfers.handed_over(self._core, timeout)
         return DrainResponse()

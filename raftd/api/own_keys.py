@@ -1,0 +1,51 @@
+"""`keep_own_keys`: the task that writes what raftctl on other hosts must know about this node.
+
+    raftd/drained/NODE   exists while the node is drained, so that units leave its host
+    raftd/boots/NODE     the host's boot id, if there are jobs: runs of earlier boots are lost
+
+A drain needs no quorum. The key follows when there is one.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from raftd.api.access import DAEMON
+from raftd.api.store import Store
+from raftd.errors import CallFailed
+from raftd.node.node import Node
+
+DRAINED, BOOTS, JOBS = b"raftd/drained/", b"raftd/boots/", b"raftd/jobs/"
+TIMEOUT = 5.0
+RETRY_INTERVAL = 1.0
+LOOK_INTERVAL = 10.0
+"""Seconds after which a key that somebody else has changed is put right."""
+
+
+async def keep_own_keys(node: Node, store: Store, boot: bytes | None) -> None:
+    """Run until cancelled. `boot` is None if the boot id is not known."""
+    name = node.name.encode()
+    is_routine = False
+    while True:
+        drained = node.core.disk.standing.drained
+        try:
+            await _set(store, DRAINED + name, b"" if drained else None, stale=is_routine)
+            if boot and (await store.range(JOBS, limit=1, caller=DAEMON, timeout=TIMEOUT)).items:
+                await _set(store, BOOTS + name, boot, stale=False)
+        except CallFailed:
+            await trio.sleep(RETRY_INTERVAL)
+            continue
+        boot = None
+        with trio.move_on_after(LOOK_INTERVAL) as pause:
+            if drained == node.core.disk.standing.drained:
+                await node.leadership.drain_changed.park()
+        is_routine = pause.cancelled_caught
+
+
+async def _set(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
+    """Write only if that changes something. None deletes the key."""
+    item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
+    if value is None and item is not None:
+        await store.delete(key, caller=DAEMON, timeout=TIMEOUT)
+    elif value is not None and (item is None or item.value != value):
+        await store.put(key, value, caller=DAEMON, timeout=TIMEOUT)
