@@ -115,6 +115,7 @@ class Item(TypedDict):
     modified: int
     version: int
     lease: NotRequired[int | None]
+    revision: int
 
 
 class Event(TypedDict):

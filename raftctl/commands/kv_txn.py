@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding
+from raftctl import encoding, txn_file
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -81,7 +80,7 @@ def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> No
     elif any(given.values()):
         raise click.UsageError("Give either FILE or options, not both.")
     else:
-        parameters = _from_file(file, base64=base64)
+        parameters = txn_file.read(file, base64=base64)
     if not any(parameters.values()):
         raise click.UsageError("Nothing to do: give FILE, or options such as --put.")
     asked = parameters | {"timeout_ms": session.timeout_ms}
@@ -145,43 +144,13 @@ def _number(option: str, text: str) -> int:
     return int(text)
 
 
-def _from_file(file: str, *, base64: bool) -> dict[str, Any]:
-    """Its keys and values, which are text if not `base64`, become base64."""
-    text = encoding.value(None, file, base64=False)
-    try:
-        found = json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise Failure(f"{file} is not JSON: {error}", ExitCode.USAGE) from None
-    if not isinstance(found, dict) or found.keys() - {"compare", "then", "otherwise"}:
-        raise Failure(
-            f'{file}: write one object with "compare", "then" and "otherwise"', ExitCode.USAGE
-        )
-    return found if base64 else _encoded(found)
-
-
-_BYTES = {"key", "value", "put", "get", "delete"}
-
-
-def _encoded(part: Any) -> Any:
-    if isinstance(part, list):
-        return [_encoded(each) for each in part]
-    if not isinstance(part, dict):
-        return part
-    return {
-        name: encoding.wire(value.encode("utf-8", "surrogatepass"))
-        if name in _BYTES and isinstance(value, str)
-        else _encoded(value)
-        for name, value in part.items()
-    }
-
-
 def _in_words(compare: dict[str, Any]) -> str:
     """What is not true."""
     key = f'"{readable(encoding.from_wire(compare["key"]))}"'
     subject = next(name for name in compare if name not in {"key", "is"})
     sign, operand = compare.get("is", "="), compare[subject]
     if subject == "absent":
-        return f"{key} exists"
+        return f"{key} exists" if sign == "=" else f"{key} does not exist"
     if subject == "value":
         shown = cut(readable(encoding.from_wire(operand)), 60, "...")
         return f'the value of {key} is not {"" if sign == "=" else sign + " "}"{shown}"'

@@ -84,6 +84,7 @@ def _pages(path: Path, prefix: bytes) -> Iterator[list[Item]]:
                         "modified": modified,
                         "version": version,
                         "lease": lease or None,
+                        "revision": modified,
                     }
                     for key, value, created, modified, version, lease in page
                 ]

@@ -34,7 +34,7 @@ class Window(NamedTuple):
 
 def parse(text: str) -> Window:
     """Raises click.BadParameter."""
-    if text == _NEVER:
+    if text.lower() == _NEVER:
         return Window(0, 0)
     if match := _PATTERN.fullmatch(text):
         hour, minute, last_hour, last_minute = map(int, match.groups())

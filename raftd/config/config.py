@@ -9,16 +9,14 @@ from __future__ import annotations
 import difflib
 import hashlib
 import os
-import re
 import stat
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from raftd.config import places, settings
+from raftd.config import places, settings, toml_text
 from raftd.config.credentials import TlsFiles
 from raftd.config.join import Join
 from raftd.config.settings import Wrong, show
@@ -116,8 +114,6 @@ _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
     ),
     ("segment_bytes", 0, "snapshot_log_bytes", "a snapshot frees whole segments only"),
 )
-_TABLE_HEADER = re.compile(r"\s*\[\s*([^\[\]]+?)\s*\]")
-_KEY = re.compile(r"""\s*("[^"]*"|'[^']*'|[A-Za-z0-9_.-]+)\s*=""")
 
 
 class _Reading:
@@ -186,17 +182,9 @@ class _Reading:
 
     def _decode(self, text: str) -> dict[str, Any]:
         try:
-            return tomllib.loads(text)
-        except RecursionError:
-            raise self._unusable("is nested too deeply; two levels are enough") from None
+            return toml_text.decode(text)
         except ValueError as error:
-            twice = _given_twice(text) if "overwrite" in str(error) else None
-            if twice:
-                key, first, second = twice
-                raise ConfigError(
-                    [self._line(key, f"given twice, in lines {first} and {second}; keep one")]
-                ) from None
-            raise self._unusable(f"is not TOML: {error}; fix it there") from None
+            raise self._unusable(str(error)) from None
 
     def _checked(
         self,
@@ -398,18 +386,3 @@ def _unknown(key: str, known: Mapping[str, object]) -> str:
         return "does not belong in a table; move it above the first line in brackets"
     near = difflib.get_close_matches(key, [*known, *_TABLES], n=1)
     return f"unknown; did you mean {near[0]}?" if near else "unknown; remove it"
-
-
-def _given_twice(text: str) -> tuple[str, int, int] | None:
-    """The first key that is given twice in one table, and both lines; tomllib does not tell."""
-    seen: dict[str, int] = {}
-    table = ""
-    for number, line in enumerate(text.splitlines(), 1):
-        if header := _TABLE_HEADER.match(line):
-            table = f"{header[1]}."
-        elif match := _KEY.match(line):
-            key = table + match[1].strip("\"'")
-            if key in seen:
-                return key, seen[key], number
-            seen[key] = number
-    return None

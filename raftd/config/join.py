@@ -40,12 +40,14 @@ def configuration_file(
 ) -> str:
     """The file for the host of `name`, which is one of `members`. `settings` are those that must be
     the same on all hosts and do not have their default; integers, and lists of them."""
+    assignments = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
+    limits = [line for line in assignments if line.startswith("limits.")]
     lines = [
         f"# /etc/raftd/{name}.toml on the host of {name}. For this node only, and only once: if",
         "# its data is lost, remove the member and add it again.",
         f'name = "{name}"',
         f'join = "{join}"',
-        *(f"{key} = {json.dumps(value)}" for key, value in settings.items()),
+        *(line for line in assignments if line not in limits),
     ]
     own = address.parse(members[name])
     lines += _plaintext(own, [url for member, url in members.items() if member != name])
@@ -53,6 +55,8 @@ def configuration_file(
         lines.append(
             f"# Put ca.pem, {name}.pem and {name}.key into tls/ beside it (raftd certificates)."
         )
+    if limits:
+        lines += ["", "[limits]", *(line.removeprefix("limits.") for line in limits)]
     lines += ["", "[members]"]
     lines += [f"{toml_key(member)} = {json.dumps(url)}" for member, url in sorted(members.items())]
     return "\n".join(lines) + "\n"

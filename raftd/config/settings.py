@@ -14,6 +14,7 @@ from pathlib import Path
 from raftd import quantities
 from raftd.config.join import Join
 from raftd.config.join import parse as parse_join
+from raftd.excerpt import character
 from raftd.journal import levels
 from raftd.wire import address
 from raftd.wire.address import MAX_SOCKET_PATH_BYTES
@@ -85,7 +86,8 @@ def _text(value: object) -> str:
     if not isinstance(value, str):
         raise Wrong(f"{show(value)} is not a string; write it in quotes")
     if not value.isprintable():
-        raise Wrong(f"{show(value)} has characters that cannot be printed; leave them out")
+        first = character(next(char for char in value if not char.isprintable()))
+        raise Wrong(f"{show(value)} has characters that cannot be printed; leave them out: {first}")
     return value
 
 

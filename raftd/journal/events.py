@@ -14,7 +14,8 @@ from collections.abc import Mapping
 import msgspec
 
 SOCKET = "/run/systemd/journal/socket"
-PRIORITIES = {logging.DEBUG: 7, logging.INFO: 6, logging.WARNING: 4, logging.ERROR: 3}
+TRACE = 5
+PRIORITIES = {TRACE: 7, logging.DEBUG: 7, logging.INFO: 6, logging.WARNING: 4, logging.ERROR: 3}
 CRITICAL = 2
 MESSAGE_IDS = {
     "node-started": "e886ab212f55471981ab0e281ee7b766",

@@ -15,13 +15,17 @@ import re
 import sys
 from collections.abc import Mapping
 
-from raftd.journal.events import CRITICAL, PRIORITIES, Journal
+from raftd.journal.events import CRITICAL, PRIORITIES, TRACE, Journal
 
 MODULES = ("raft", "node", "storage", "state", "transport", "varlink", "daemon")
+EARLIER_MODULES = {"driver": "node", "kv": "state", "admin": "varlink", "server": "daemon"}
+"""Names in configurations of the first release, and what they mean."""
 LEVELS = {
+    "trace": TRACE,
     "debug": logging.DEBUG,
     "info": logging.INFO,
     "warning": logging.WARNING,
+    "warn": logging.WARNING,
     "error": logging.ERROR,
 }
 VARIABLE = "RAFTD_LOG"
@@ -44,7 +48,7 @@ def parse(spec: str) -> dict[str, int]:
             )
         if not separator:
             default = _level(level)
-        elif module in levels:
+        elif _module(module) in levels:
             raise LogSpecError(f"{spec!r} names {module} twice; write it once")
         else:
             levels[_module(module)] = _level(level)
@@ -63,6 +67,7 @@ def configure(spec: str, environment: Mapping[str, str] = os.environ, *, node: s
         levels = parse(override or spec)
     except LogSpecError as error:
         raise LogSpecError(f"{VARIABLE}: {error}") if override else error from None
+    logging.addLevelName(TRACE, "TRACE")
     top = logging.getLogger("raftd")
     if not any(isinstance(handler, _Lines) for handler in top.handlers):
         top.addHandler(_Lines(Journal(node) if _goes_to_journal(environment) else None))
@@ -88,9 +93,10 @@ def _level(word: str) -> int:
 
 
 def _module(word: str) -> str:
-    if word in MODULES:
-        return word
-    near = difflib.get_close_matches(word, MODULES, n=1)
+    name = EARLIER_MODULES.get(word.lower(), word.lower())
+    if name in MODULES:
+        return name
+    near = difflib.get_close_matches(name, MODULES, n=1)
     raise LogSpecError(
         f"{word!r} is not a module; did you mean {near[0]}?"
         if near

@@ -2,22 +2,27 @@
 
 Node N is called nodeN. All its files are in DIR/nodeN, also its configuration and its socket. Each
 start writes the configurations again. The nodes communicate over DIR/nodeN/peer.sock, which only
-their user can open.
+their user can open, or with --base-port over TLS, with the certificates in DIR/tls. The addresses
+stay those of the first start, because the nodes keep them in their logs.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import redirect_stdout
 from pathlib import Path
 
 import click
 
-from raftd.config import settings
+from raftd import quantities
+from raftd.config import settings, toml_text
 from raftd.config.check_config import load_or_exit
 from raftd.config.config import Config
+from raftd.setup.certificates import certificates
 from raftd.setup.supervisor import Child, supervise
 from raftd.wire import address
 
@@ -26,6 +31,14 @@ MAX_NODES = 9
 CONFIGURATION = "raftd.toml"
 SOCKET = "raftd.sock"
 PEER_SOCKET = "peer.sock"
+
+
+def _milliseconds(text: str) -> int:
+    """click reports the ValueError. The range is checked with the configuration."""
+    try:
+        return int(text)
+    except ValueError:
+        return round(quantities.duration_s(text, "ms") * 1000)
 
 
 @click.command(short_help="Run a whole cluster on this host.")
@@ -43,8 +56,20 @@ PEER_SOCKET = "peer.sock"
     help="Node N has its data in DIR/nodeN and its socket at DIR/nodeN/raftd.sock.",
 )
 @click.option(
+    "--base-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="Node N listens on 127.0.0.1, port PORT + N - 1, with TLS. Default: as at the first start,"
+    " else Unix sockets.",
+)
+@click.option(
+    "--allow-plaintext",
+    is_flag=True,
+    help="Go on with a cluster in DIR that has tcp:// addresses. Needed once.",
+)
+@click.option(
     "--election-timeout-ms",
-    type=int,
+    type=_milliseconds,
     nargs=2,
     metavar="MIN MAX",
     help="A follower starts an election when it has heard no leader for a random time from MIN to "
@@ -52,7 +77,7 @@ PEER_SOCKET = "peer.sock"
 )
 @click.option(
     "--heartbeat-interval-ms",
-    type=int,
+    type=_milliseconds,
     metavar="MS",
     help="How often an idle leader sends a heartbeat.",
 )
@@ -60,6 +85,8 @@ PEER_SOCKET = "peer.sock"
 def cluster(
     nodes: int | None,
     directory: Path,
+    base_port: int | None,
+    allow_plaintext: bool,
     election_timeout_ms: tuple[int, int] | None,
     heartbeat_interval_ms: int | None,
     log: str | None,
@@ -70,13 +97,13 @@ def cluster(
     """
     directory = _usable(directory)
     _make(directory)
-    nodes = _size(directory, nodes)
+    members = _members(directory, nodes, base_port, allow_plaintext=allow_plaintext)
     settings_given: dict[str, object] = {
         "election_timeout_ms": list(election_timeout_ms) if election_timeout_ms else None,
         "heartbeat_interval_ms": heartbeat_interval_ms,
         "log": log,
     }
-    configs = _write_configurations(directory, nodes, settings_given)
+    configs = _write_configurations(directory, members, settings_given)
     sys.exit(supervise([_child(config) for config in configs]))
 
 
@@ -110,18 +137,59 @@ def _make(directory: Path) -> None:
         )
 
 
-def _size(directory: Path, nodes: int | None) -> int:
-    """The number of nodes: that of the data in `directory` if there is any, otherwise `nodes`."""
-    first = directory / "node1"
-    if not _names_in(first) - {CONFIGURATION, SOCKET, PEER_SOCKET}:
-        return nodes or DEFAULT_NODES
-    there = len(load_or_exit(first / CONFIGURATION).members)
+def _members(
+    directory: Path, nodes: int | None, base_port: int | None, *, allow_plaintext: bool
+) -> dict[str, str]:
+    """Name -> address: as the data in `directory` has them if there is any, otherwise as asked."""
+    if not _names_in(directory / "node1") - {CONFIGURATION, SOCKET, PEER_SOCKET}:
+        return _addresses(directory, nodes or DEFAULT_NODES, base_port, "tls+tcp")
+    there, first, was_allowed = _first_start(directory / "node1" / CONFIGURATION)
     if (nodes or there) != there:
         raise click.UsageError(
             f"{directory} has the data of a cluster with {there} nodes; leave --nodes out, or "
             "choose another --data-dir"
         )
-    return there
+    if base_port not in {None, first.port}:
+        raise click.UsageError(
+            f"{directory} has the data of a cluster whose node1 listens on {first}; leave "
+            "--base-port out, or choose another --data-dir"
+        )
+    if first.is_plaintext and not (allow_plaintext or was_allowed):
+        raise click.UsageError(
+            f"the cluster in {directory} is not encrypted, so every user of this host can read and"
+            " change its data; accept that with --allow-plaintext, or choose another --data-dir"
+        )
+    return _addresses(directory, there, first.port, "tcp" if first.is_plaintext else "tls+tcp")
+
+
+def _first_start(file: Path) -> tuple[int, address.Address, bool]:
+    """The number of nodes, the address of node1, and whether plaintext is allowed. The file need
+    not be valid as a whole: it may lack that permission, or have a mistyped option."""
+    try:
+        top = toml_text.decode(file.read_text(encoding="utf-8-sig"))
+        first = address.parse(settings.dialable_url(top["members"]["node1"]))
+        return len(top["members"]), first, top.get("allow_plaintext") is True
+    except (OSError, ValueError, LookupError, TypeError):
+        load_or_exit(file)  # says what is wrong
+        raise click.UsageError(f"{file} has no node1; choose another --data-dir") from None
+
+
+def _addresses(directory: Path, nodes: int, base_port: int | None, scheme: str) -> dict[str, str]:
+    names = [f"node{number}" for number in range(1, nodes + 1)]
+    if not base_port:
+        return {name: f"{address.IPC}{directory / name / PEER_SOCKET}" for name in names}
+    if base_port + nodes - 1 > 65535:
+        raise click.UsageError(
+            f"port {base_port} leaves no room for {nodes} nodes; use a lower one"
+        )
+    return {name: f"{scheme}://127.0.0.1:{port}" for port, name in enumerate(names, base_port)}
+
+
+def _certify(place: Path, names: tuple[str, ...]) -> None:
+    """Each start renews the certificates, so that they do not expire."""
+    _make(place)
+    with redirect_stdout(io.StringIO()):  # its advice is about other hosts
+        click.get_current_context().invoke(certificates, names=names, directory=place, renew=True)
 
 
 def _names_in(directory: Path) -> set[str]:
@@ -137,16 +205,24 @@ def _names_in(directory: Path) -> set[str]:
         ) from error
 
 
-def _write_configurations(directory: Path, nodes: int, given: dict[str, object]) -> list[Config]:
+def _write_configurations(
+    directory: Path, members: dict[str, str], given: dict[str, object]
+) -> list[Config]:
     """Write DIR/nodeN/raftd.toml for all nodes and read the files back. Exits if that fails."""
-    names = [f"node{number}" for number in range(1, nodes + 1)]
-    members = {name: f"{address.IPC}{directory / name / PEER_SOCKET}" for name in names}
+    first, tls = address.parse(members["node1"]), directory / "tls"
+    if first.is_encrypted:
+        _certify(tls, tuple(members))
+    if first.is_plaintext:
+        given = given | {"allow_plaintext": True}
     files = []
-    for name in names:
+    for name in members:
         own = directory / name
         values = {"name": name, "data_dir": str(own), "socket": str(own / SOCKET)} | given
         text = "# Written by `raftd cluster` at each start.\n"
         text += _toml(values) + "\n[members]\n" + _toml(members)
+        if first.is_encrypted:
+            names = {"ca_file": "ca.pem", "cert_file": f"{name}.pem", "key_file": f"{name}.key"}
+            text += "\n[tls]\n" + _toml({key: str(tls / file) for key, file in names.items()})
         _make(own)
         try:
             temporary = own / f"{CONFIGURATION}.new"
@@ -172,4 +248,5 @@ def _child(config: Config) -> Child:
         # -P: import nothing from the working directory
         *(sys.executable, "-P", "-m", "raftd", "run", "--config", str(config.source)),
     )
-    return Child(config.name, command, f"socket {config.socket}")
+    port = "" if config.listen.startswith(address.IPC) else f"{config.listen}, "
+    return Child(config.name, command, f"{port}socket {config.socket}")

@@ -159,7 +159,10 @@ def test_all_problems_are_reported_at_once(file: Path) -> None:
     ("content", "expected"),
     [
         (b"name = \xff\n", "is not UTF-8 at byte 7; save it as UTF-8"),
-        (b"name =\n", "is not TOML: Invalid value (at line 1, column 7); fix it there"),
+        (
+            b"name =\n",
+            "is not TOML: Invalid value (at line 1, column 7): line 1 is `name =`; fix it there",
+        ),
         (b"name = 1" + b"0" * 5000, "is not TOML: Exceeds the limit"),
         (b"a = " + b"[" * 20_000, "is nested too deeply; two levels are enough"),
         (b"#" * (64 * 1024 + 1), "has over 65536 bytes; is it a configuration?"),

@@ -66,7 +66,7 @@ def file(tmp_path: Path) -> Path:
         ("heartbeat_interval_ms = 0x" + "f" * 9999, "a number far too large is out of range"),
         (
             'log = "loud"',
-            "log: 'loud' is not a log level; write one of debug, info, warning, error",
+            "log: 'loud' is not a log level; write one of trace, debug, info, warning",
         ),
         ('log = "rat=debug"', "log: 'rat' is not a module; did you mean raft?"),
         ('socket = "raftd.sock"', "socket: 'raftd.sock' is not an absolute path"),

@@ -47,8 +47,8 @@ def test_a_setting_has_a_level_or_modules_or_both() -> None:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ("", "'' is not a log level; write one of debug, info, warning, error"),
-        ("loud", "'loud' is not a log level; write one of debug, info, warning, error"),
+        ("", "'' is not a log level; write one of trace, debug, info, warning"),
+        ("loud", "'loud' is not a log level; write one of trace, debug, info, warning"),
         ("info,", "has two general levels; write one, and module=level"),
         ("info,debug", "has two general levels"),
         ("raft=", "'' is not a log level"),
@@ -168,3 +168,9 @@ def test_handlers_of_the_root_logger_receive_nothing(
         root.removeHandler(foreign)
     assert foreign.stream.getvalue() == ""
     assert capsys.readouterr().err.endswith("warning state: once\n")
+
+
+def test_other_spellings_and_the_modules_of_the_first_release():
+    assert parse("WARN,Driver=debug,kv=error,admin=info,server=trace") == parse(
+        "warning,node=debug,state=error,varlink=info,daemon=trace"
+    )

@@ -155,7 +155,7 @@ def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -
         (("-",), "nonsense", "- is not JSON: "),
         (("-",), "[" * 100_000, "- is not JSON: "),
         (("-",), "[]", '-: write one object with "compare", "then" and "otherwise"'),
-        (("-",), '{"if": []}', '-: write one object with "compare", "then" and "otherwise"'),
+        (("-",), '{"if": []}', '-: unknown field "if"; did you mean "compare"?'),
     ],
 )
 def test_command_lines_that_make_no_sense(

@@ -182,6 +182,7 @@ def test_raftctl_imports_only_a_few_packages() -> None:
             assert imported[0].startswith(("raftd.client", "raftd.errors")) or imported in {
                 ("raftd", "__version__"),
                 ("raftd", "quantities"),
+                ("raftd.excerpt", "excerpt"),
                 ("raftd.storage", "backup"),
                 ("raftd.storage.backup", "Backup"),
                 ("raftd.storage.backup", "NoBackup"),

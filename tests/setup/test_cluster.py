@@ -199,3 +199,30 @@ def test_a_path_that_cannot_be_a_directory_is_refused(tmp_path: Path, runs: Runs
     assert "cannot write to" in refused(cluster(tmp_path / "file" / "below"))
     assert "cannot be printed" in refused(cluster(tmp_path / "a\nb"))
     assert runs == []
+
+
+@pytest.mark.system
+def test_ports_have_tls_and_stay_those_of_the_first_start(directory, runs):
+    cluster(directory, "--nodes", "2", "--base-port", "7301", "--heartbeat-interval-ms", "0.2s")
+    assert configs(directory)[0].heartbeat_interval_ms == 200
+    (directory / "node1" / "data").touch()
+    assert "leave --base-port out" in refused(cluster(directory, "--base-port", "7400"))
+    assert "is not a log level" in refused(cluster(directory, "--log", "loud"))
+    cluster(directory)
+    assert len(runs) == 2
+    assert [each.listen for each in configs(directory)] == [
+        f"tls+tcp://127.0.0.1:{port}" for port in (7301, 7302)
+    ]
+    assert "leaves no room for 3" in refused(cluster(directory / "other", "--base-port", "65534"))
+
+
+def test_a_plaintext_cluster_of_the_first_release_needs_consent_once(directory, runs):
+    (directory / "node1").mkdir(mode=0o700, parents=True)
+    (directory / "node1" / "data").touch()
+    members = '[members]\nnode1 = "tcp://127.0.0.1:7001"\nnode2 = "tcp://127.0.0.1:7002"\n'
+    (directory / "node1" / "raftd.toml").write_text(f'name = "node1"\n{members}')
+    assert "--allow-plaintext" in refused(cluster(directory))
+    cluster(directory, "--allow-plaintext")
+    cluster(directory, "--base-port", "7001")
+    assert len(runs) == 2
+    assert configs(directory)[1].listen == "tcp://127.0.0.1:7002"

@@ -15,6 +15,7 @@ from typing import Self
 import pytest
 
 from tests.system.client import CallError, Client, NoAnswer, NoConnection
+from tests.system.cluster import free_port
 from tests.system.node import REPOSITORY, tcp_ports
 from tests.system.waiting import wait_until
 
@@ -48,16 +49,35 @@ def test_raftd_cluster_keeps_its_data_over_a_restart(directory: Path) -> None:
         assert command.returncode == 0, command.output
 
 
+@pytest.mark.long
+def test_a_cluster_on_ports_traces_its_messages_without_their_data(directory, monkeypatch):
+    monkeypatch.setenv("RAFTD_LOG", "warn,raft=trace")
+    ports = [free_port() for _ in range(3)]
+    while ports[2] != ports[0] + 2:
+        ports = [*ports[1:], free_port()]
+    with _Command(directory, "--base-port", str(ports[0])) as command:
+        for name in ("node1", "node2", "node3"):
+            _put(directory, name, "secret", "secret")
+        pids = [int(pid) for pid in re.findall(r"started, pid (\d+)", command.output)]
+        assert [tcp_ports(pid) for pid in pids] == [{port} for port in ports]
+        command.interrupt()
+    assert f"tls+tcp://127.0.0.1:{ports[0]}" in command.output
+    for direction in ("to", "from"):
+        kinds = re.findall(rf"trace +raft: {direction} node\d: (AppendEntries\w*)", command.output)
+        assert len(set(kinds)) == 2, "requests and responses"
+    assert "secret" not in command.output
+
+
 class _Command:
     """A running `raftd cluster`. At the end it is killed, together with its children."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *options: str) -> None:
         self._log = directory / "output"
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
                 [
                     *(sys.executable, "-m", "raftd", "cluster", "--nodes", "3"),
-                    *("--data-dir", str(directory)),
+                    *("--data-dir", str(directory), *options),
                     *("--election-timeout-ms", "300", "600", "--heartbeat-interval-ms", "50"),
                 ],
                 stdin=subprocess.DEVNULL,

@@ -25,6 +25,7 @@ from raftd.node.peers.admission import (
     Replaced,
     Unknown,
 )
+from raftd.node.peers.tracing import trace
 from raftd.raft.messages import Message
 from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DiskFull
@@ -142,6 +143,7 @@ class Peers:
                 self._refuse(peer, str(error))
                 answer.fail(Unreachable(str(error)))
             else:
+                trace("from", peer, envelope.message)
                 if self._is_known(envelope, peer):
                     self.refused_by.pop(peer, None)
                     answer.set(envelope.message)
@@ -206,6 +208,7 @@ class Peers:
                 f"a node with the certificate of {certified.name} claims to be {envelope.sender}",
             )
             return Promise.done(None)
+        trace("from", envelope.sender, envelope.message)
         if self._is_known(envelope, envelope.sender):
             return self._answer(envelope, handler)
         return self._scheduler.in_task(self._check_and_answer, envelope, handler)
@@ -249,6 +252,7 @@ class Peers:
         return await self._answer(envelope, handler)
 
     def _envelope(self, recipient: str, message: AnyMessage) -> Envelope:
+        trace("to", recipient, message)
         identity = self._disk.identity
         known = self._admission.met(recipient)
         return Envelope(

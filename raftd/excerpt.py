@@ -1,0 +1,24 @@
+"""`excerpt`: shows the place of a syntax error in a file that a person has written."""
+
+from __future__ import annotations
+
+import unicodedata
+
+_AROUND = 50
+
+
+def excerpt(text: str, line: int, column: int) -> str:
+    """A phrase with the line, safe for a terminal. It names a character that is invisible, or only
+    looks like the right one. `line` and `column` count from 1."""
+    whole = text.split("\n")[line - 1].removesuffix("\r").replace("\t", " ")
+    begin, end = max(0, column - _AROUND), column + _AROUND
+    shown = "".join(c if c.isprintable() else f"<U+{ord(c):04X}>" for c in whole[begin:end])
+    phrase = f"line {line} is `{'...' * (begin > 0)}{shown.strip()}{'...' * (len(whole) > end)}`"
+    odd = [char for char in whole[column - 1 : column] if not char.isascii()]
+    odd += [c for c in whole[begin:end] if not c.isprintable() or "\u2018" <= c <= "\u201f"]
+    return f"{phrase}, with {character(odd[0])}" if odd else phrase
+
+
+def character(char: str) -> str:
+    """As in "U+00A0 NO-BREAK SPACE"."""
+    return f"U+{ord(char):04X} {unicodedata.name(char, '(not printable)')}"
