@@ -49,8 +49,8 @@ def moment(unix_ms: int, *, precise: bool = False) -> str:
 
 def who(uid: int | None, node: str | None) -> str:
     """Who made a call, and on which node: "alice@node1". Shows the uid if it has no name here."""
-    user = "" if uid is None else _user(uid)
-    if node is None:
+    user = "" if uid is None or uid < 0 else _user(uid)  # -1: the writer is unknown
+    if not node:
         return user or "-"
     return f"{user}@{node}"
 

@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import process
+from raftd.daemon import formats, process
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.errors import Refused
@@ -92,6 +92,7 @@ def run(config: Config) -> int:
 def _open(config: Config) -> tuple[Disk, SqliteState]:
     """Open the disk and the state machine. The state then includes the snapshot, and nothing that
     is missing in the log."""
+    formats.prepare(config.data_dir, config.name)
     stores: list[SqliteState] = []
 
     def last_applied() -> int:

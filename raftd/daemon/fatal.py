@@ -13,6 +13,8 @@ from raftd.daemon.process import WrongUser
 from raftd.exit_status import ExitStatus
 from raftd.journal import events
 from raftd.state_machine.errors import StateError
+from raftd.state_machine.features import NotSupported
+from raftd.state_machine.state_hash import Diverged
 from raftd.state_machine.state_machine import StateLost
 from raftd.state_trace.file import CannotTrace
 from raftd.storage.disk import DirectoryDamaged, DiskFull, StorageFailed
@@ -23,6 +25,8 @@ from raftd.varlink.server import SocketError, SocketInUse
 log = logging.getLogger("raftd.daemon")
 
 _STATUSES: dict[type[BaseException], ExitStatus] = EXIT_STATUSES | {
+    NotSupported: ExitStatus.DAMAGED,
+    Diverged: ExitStatus.DAMAGED,
     AddressInUse: ExitStatus.TRY_AGAIN,
     CannotListen: ExitStatus.TRY_AGAIN,
     SocketError: ExitStatus.TRY_AGAIN,

@@ -15,9 +15,8 @@ from raftd.offline import offline
 from raftd.offline.stopped import Stopped
 from raftd.offline.survey import SegmentFound, Survey, entries_in, survey
 from raftd.raft.log import Entry, EntryType
-from raftd.state_machine import state_hash
+from raftd.state_machine import replay, state_hash
 from raftd.state_machine.kv import describe
-from raftd.state_machine.state_machine import decode_command
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch
 from raftd.storage.opening import Found
 from raftd.wire import record
@@ -165,12 +164,9 @@ def entry_row(entry: Entry) -> list[str]:
     """The columns for one entry: index, term, time, kind, who, what."""
     who, what = "-", "a new leader begins its term"
     if entry.type is EntryType.COMMAND:
-        try:
-            command = decode_command(record.payload(entry))
-        except (msgspec.DecodeError, RecursionError):
-            what = "(unknown command)"
-        else:
-            who, what = f"{_user(command.uid)}@{command.node}", describe.describe(command.body)
+        command, what = replay.describe(entry, describe.describe)
+        if command is not None:
+            who = f"{_user(command.uid)}@{command.node}"
     elif entry.configuration is not None:
         what = "members " + ", ".join(entry.configuration.members)
     elif entry.type is not EntryType.NO_OP:

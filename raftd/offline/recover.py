@@ -14,7 +14,7 @@ import msgspec
 
 import raftd
 from raftd.node.applying import restoring
-from raftd.offline import founding, offline, replacing
+from raftd.offline import founding, offline, origin, replacing
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
@@ -231,7 +231,7 @@ def _write_state(stopped: Stopped, loaded: Found, path: Path) -> None:
         progress = offline.Progress("replaying the log", missing)
         replay(
             machine,
-            log.read,
+            origin.examine(loaded, log.read).reader(log.read),
             loaded.last_index,
             lambda index: progress(missing - loaded.last_index + index),
         )

@@ -247,7 +247,9 @@ def carry_out(stopped: Stopped, plan: Plan, aside: Path) -> None:
         assert document is not None
         if plan.lost is not None:
             stopped.directory.store(
-                msgspec.structs.replace(document, closed=None, lost=plan.lost, format=2)
+                msgspec.structs.replace(
+                    document, closed=None, lost=plan.lost, format=max(2, document.format)
+                )
             )
         for step in plan.steps:
             if isinstance(step, SetAside) and files.size(step.path) is not None:

@@ -21,7 +21,7 @@ from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
 from raftd.setup import hosts, new_file
-from raftd.state_machine import database
+from raftd.state_machine import copies, database
 from raftd.state_machine.errors import Damaged
 from raftd.state_machine.kv import leases
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -136,13 +136,14 @@ def _write_state(source: BinaryIO, about: Backup, first_index: int, path: Path) 
     finally:
         REAL_FILES.close(handle)
     try:
-        index = database.verify(path, KeyValueTables.schema)
+        index = copies.verify(path, KeyValueTables(), Path(source.name))
     except Damaged as error:
         raise NoBackup(f"{source.name}: its state cannot be used: {error}") from error
     if index != about.last_included_index:
         raise NoBackup(
             f"{source.name}: it has the state up to entry {index}, not {about.last_included_index}"
         )
+    copies.convert(path, KeyValueTables())
     database.begin_at(path, first_index, leases.begin_anew)
 
 

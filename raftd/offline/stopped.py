@@ -15,6 +15,9 @@ import msgspec
 
 from raftd.raft.log import Entry
 from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.state_machine import database
+from raftd.state_machine.features import NotSupported
+from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage.directory import Directory, Identity, NodeDocument, new_node_id
 from raftd.storage.errors import DirectoryMismatch, storage_errors
 from raftd.storage.files import Files
@@ -61,7 +64,11 @@ class Stopped:
                     " the node, or run `raftd restore` again",
                 )
             last_applied = None if any_end else lambda: self._last_applied(self.path)
-            return look(files, directory, document, last_applied)
+            _demand_known_format(self.path / "state" / "kv.db")
+            found = look(files, directory, document, last_applied)
+            if found.snapshot_file is not None:
+                _demand_known_format(found.snapshot_file)
+            return found
 
     @contextmanager
     def log(self, found: Found) -> Iterator[Log]:
@@ -94,6 +101,13 @@ class Stopped:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _demand_known_format(state: Path) -> None:
+    try:
+        database.format_of(state, KeyValueTables())
+    except NotSupported as error:
+        raise DirectoryMismatch(state, str(error).removeprefix(f"{state}: ")) from error
 
 
 class Log:
@@ -152,7 +166,7 @@ def seed(
             adopted = snapshots.adopt(temporary, snapshots.sync(temporary, begin))
             directory.settle()  # all names are durable before `node-id` says that they are there
             started = msgspec.structs.replace(identity, incarnation=1)
-            directory.store(NodeDocument(started, begin.configuration))
+            directory.store(NodeDocument(started, begin.configuration, migrated=True))
     return adopted
 
 

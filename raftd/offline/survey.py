@@ -176,7 +176,7 @@ def _segment(files: Files, path: Path) -> SegmentFound:
     try:
         with naming(path):
             log.replay(scan)
-    except DirectoryDamaged as error:
+    except (DirectoryDamaged, DirectoryMismatch) as error:
         fault = error
     finally:
         scan.release()

@@ -1,8 +1,7 @@
 """The SQLite file with the replicated state: its format, and how it is opened, checked and copied.
 
-`kv.db` is valid if and only if its application id and schema version are the ones below, its
-tables are exactly `position`, `answers` (raftd.state_machine.answers) and those of
-raftd.state_machine.tables, SQLite's quick_check finds no fault, and `position` has its one row:
+`kv.db` is valid if and only if it has one of the formats in raftd.state_machine.formats, SQLite's
+quick_check finds no fault, and the table `position` has its one row:
 index and term of the last entry applied, written in the same transaction as what that entry did; a
 few bytes of context (raftd.state_machine.state_hash); and `began_at`, the index at which the log of
 this cluster began. That is 1, or a much higher index if the cluster was made from the data of an
@@ -20,13 +19,12 @@ import contextlib
 import errno
 import logging
 import os
-import shutil
 import sqlite3
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
 from raftd.open_files import patiently
-from raftd.state_machine import answers
+from raftd.state_machine import features, formats
 from raftd.state_machine.errors import (
     Damaged,
     OSErrors,
@@ -37,19 +35,10 @@ from raftd.state_machine.errors import (
     remove,
     sync,
 )
+from raftd.state_machine.tables import Tables
 
 logger = logging.getLogger("raftd.state")
 
-APPLICATION_ID = 0x7261_6674  # "raft"
-SCHEMA_VERSION = 1
-Schema = Mapping[str, str]
-"""For each table and index the statement that creates it."""
-_OWN_TABLES = {
-    "position": "CREATE TABLE position (one INTEGER PRIMARY KEY CHECK (one = 1),"
-    " last_applied_index INTEGER NOT NULL, last_applied_term INTEGER NOT NULL,"
-    " context BLOB NOT NULL, began_at INTEGER NOT NULL) STRICT",
-    **answers.SCHEMA,
-}
 PAGE_BYTES = 2048
 """A put writes whole pages to the write-ahead log. Smaller ones make large values slower."""
 _WAL_LIMIT = 64 << 20
@@ -87,14 +76,19 @@ def connect(
     return connection
 
 
-def open_writer(path: Path, tables: Schema, *, durable: bool = True) -> sqlite3.Connection:
+def open_writer(path: Path, tables: Tables, *, durable: bool = True) -> sqlite3.Connection:
     """Open the database at `path`. If it does not exist, or is damaged, create it.
 
     This reads only its first and last pages: `check` reads all. With `durable`, it survives a crash
     of the machine, and the caller has to call `checkpoint` now and then. Raises OSError if the file
-    cannot be opened, written or synced.
+    cannot be opened, written or synced, and NotSupported if it has another format.
     """
     _remove_others(path)
+    if format_of(path, tables) == formats.FIRST_RELEASE:
+        raise features.NotSupported(
+            f"{path} has the format of the first release, but the rest of the data directory does"
+            " not; move it away, and the node rebuilds it from snapshot and log"
+        )
     with OSErrors(path):
         try:
             if path.exists():
@@ -129,32 +123,34 @@ def has_log(path: Path) -> bool:
     return any(path.with_name(path.name + suffix).exists() for suffix in ("-wal", "-journal"))
 
 
-def copy(source: Path, target: Path) -> None:
-    """Copy a database without a write-ahead log, and sync the copy."""
+def format_of(path: Path, tables: Tables) -> int | None:
+    """The format of the state at `path`, or None if SQLite cannot read one there. This does not
+    change the state or its write-ahead log. Raises NotSupported."""
+    if not all(file.is_file() for file in files(path) if file == path or file.exists()):
+        return None
     try:
-        shutil.copyfile(source, target)
-        sync(target)
-    except OSError as error:
-        raise in_words(error, target) from error
+        reader = connect(path, mode="ro", immutable=not has_log(path), patience=_PATIENCE)
+        with contextlib.closing(reader):
+            return formats.identify(reader, path, tables)
+    except (sqlite3.Error, Damaged):
+        return None
 
 
 def checkpoint(path: Path) -> None:
-    """Copy the write-ahead log into the file, as far as readers allow. Raises sqlite3.Error."""
-    with contextlib.closing(connect(path, patience=0, durable=True)) as connection:
-        _pragma(connection, "wal_checkpoint(PASSIVE)")
+    """Copy the write-ahead log into the file, as far as readers allow. Raises sqlite3.Error.
 
-
-def verify(path: Path, tables: Schema) -> int:
-    """Read all of the file at `path`, which has no write-ahead log. Returns the index of the last
-    entry applied. Raises Damaged if the database is not valid."""
+    SQLite before 3.51.3 has the "WAL-reset bug": if a writer resets the log just as a checkpoint
+    begins, the checkpoint marks frames as copied that are not, and the file becomes corrupt. An
+    open read transaction excludes that. If it uses the log, no writer can reset it. If it does not,
+    because all was copied before, no checkpoint can copy or mark anything.
+    """
     with (
-        OSErrors(path),
-        faults_are_damage(),
-        contextlib.closing(connect(path, mode="ro", immutable=True)) as connection,
+        contextlib.closing(connect(path, patience=0, durable=True)) as connection,
+        contextlib.closing(connect(path, mode="ro", patience=_PATIENCE)) as reader,
+        Transaction(reader, "DEFERRED"),
     ):
-        _check(connection, path, tables)
-        check(connection)
-        return position(connection)[0]
+        position(reader)  # the transaction begins with the first read
+        _pragma(connection, "wal_checkpoint(PASSIVE)")
 
 
 def check(connection: sqlite3.Connection) -> None:
@@ -254,13 +250,13 @@ class Transaction:
                 self._cursor.execute("ROLLBACK")
 
 
-def _open_existing(path: Path, tables: Schema, durable: bool) -> sqlite3.Connection:
+def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:
     with faults_are_damage():
         connection = connect(path, patience=_PATIENCE, durable=durable)
         try:
             # Bring what stands in the write-ahead log into the file.
             _pragma(connection, "wal_checkpoint(TRUNCATE)")
-            _check(connection, path, tables)
+            check_ends(connection, path, formats.identify(connection, path, tables))
             _tune(connection, durable)
         except BaseException:
             connection.close()
@@ -268,18 +264,8 @@ def _open_existing(path: Path, tables: Schema, durable: bool) -> sqlite3.Connect
     return connection
 
 
-def _check(connection: sqlite3.Connection, path: Path, tables: Schema) -> None:
-    if _pragma(connection, "application_id") != APPLICATION_ID:
-        raise Damaged("it is not a state of raftd")
-    version = _pragma(connection, "user_version")
-    if version != SCHEMA_VERSION:
-        raise Damaged(
-            f"its schema has version {version}, this raftd knows version {SCHEMA_VERSION}"
-        )
-    # The very same tables and nothing else: no triggers, no views.
-    found = dict(connection.execute("SELECT name, sql FROM sqlite_schema").fetchall())
-    if found != {**_OWN_TABLES, **tables}:
-        raise Damaged("its tables are not those of this raftd")
+def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None:
+    """Check the size of the file, and the position that it states. Raises Damaged."""
     # SQLite itself reads zeros where a last page is cut short.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
     if (size := path.stat().st_size) != int(pages or 0) * int(page_size or 0):
@@ -287,20 +273,16 @@ def _check(connection: sqlite3.Connection, path: Path, tables: Schema) -> None:
     index, term = position(connection)
     if index < 0 or term < 0:
         raise Damaged(f"it says it stands at index {index}, term {term}")
-    if not 1 <= (first := began_at(connection)) <= index + 1:
+    if format_ != formats.FIRST_RELEASE and not 1 <= (first := began_at(connection)) <= index + 1:
         raise Damaged(f"it says it stands at index {index}, but that its log began at {first}")
 
 
-def _create(path: Path, tables: Schema, durable: bool) -> sqlite3.Connection:
+def _create(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:
     connection = connect(path, mode="rwc", patience=_PATIENCE, durable=durable)
     try:
         connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         with Transaction(connection, "IMMEDIATE"):
-            connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
-            connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
-            for statement in (*_OWN_TABLES.values(), *tables.values()):
-                connection.execute(statement)
-            connection.execute("INSERT INTO position VALUES (1, 0, 0, x'', 1)")
+            formats.create(connection, tables)
         _tune(connection, durable)
     except BaseException:
         connection.close()

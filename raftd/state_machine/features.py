@@ -16,6 +16,7 @@ one by one. So whatever would be different on an older raftd waits for a new lev
   forward to the leader, too, and the leader need not check them again: the FEATURES entry is
   committed, so in every log it is before the command, and an older raftd stops at it.
 * A changed effect or result of a command begins at its level: see `Committed.feature_level`.
+* The tables change at the FEATURES entry itself: see formats.py.
 """
 
 from __future__ import annotations
@@ -46,7 +47,16 @@ def encode(level: int) -> bytes:
 
 
 class NotSupported(Exception):
-    """The cluster uses more than this raftd can."""
+    """The cluster uses more than this raftd can. That is no damage: the node ends, and neither
+    skips nor deletes anything."""
+
+
+def unknown_command(index: int, data: bytes) -> NotSupported:
+    """Shows only the first bytes, which say what kind of command it is; others may be secret."""
+    return NotSupported(
+        f"entry {index} has a command in an unknown format ({len(data)} bytes, beginning with"
+        f" 0x{data[:2].hex()}). It was not applied; use the version of raftd that wrote it"
+    )
 
 
 def decode(payload: bytes) -> int:

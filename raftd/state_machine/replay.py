@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from raftd.raft.log import Entry, EntryType
-from raftd.state_machine import state_hash
+from raftd.state_machine import features, state_hash
 from raftd.state_machine.state_machine import (
     ID_BYTES,
     Committed,
@@ -17,9 +14,9 @@ from raftd.state_machine.state_machine import (
 )
 from raftd.wire import record
 
-log = logging.getLogger("raftd.node")
-
 BATCH_BYTES = 1 << 20
+_LARGE_RESULTS = 64
+_STEP = 1024
 _COMMAND = EntryType.COMMAND
 _ID_START = record.HEADER_SIZE + 3
 ID_IN_RECORD = slice(_ID_START, _ID_START + ID_BYTES)
@@ -30,13 +27,13 @@ Read = Callable[[int, int, int], list[Entry]]
 
 
 def committed(entry: Entry, feature_level: int) -> Committed:
-    """The entry as a state machine sees it."""
+    """The entry as a state machine sees it. Raises features.NotSupported."""
     index, term, time_ms = entry.index, entry.term, record.time_ms(entry)
     if entry.type is _COMMAND:
         try:
             command = decode_command(entry.record[record.HEADER_SIZE :])
-        except msgspec.DecodeError:
-            pass  # it does nothing
+        except (ValueError, RecursionError):
+            return _of_first_release(entry, feature_level)
         else:
             body, uid, node = command.body, command.uid, command.node
             return Committed(
@@ -56,8 +53,9 @@ def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes
     if count < len(entries):
         entries = entries[:count]
     context = state_hash.follow(state_hash.context_of(machine), entries)
+    if context.level <= features.CHECKS:
+        entries = _with_small_results(entries)
     batch = [committed(entry, context.level) for entry in entries]
-    _tell_unknown(entries, batch)
     if not context.level:
         return machine.apply(batch)
     return machine.apply(
@@ -65,16 +63,45 @@ def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes
     )
 
 
-def _tell_unknown(entries: Sequence[Entry], batch: Sequence[Committed]) -> None:
-    """One line for all of them: a peer that has gone wrong may make thousands."""
-    nothing = [index for index, each in enumerate(batch) if each.body is None]
-    unknown = [index for index in nothing if entries[index].type is EntryType.COMMAND]
-    if unknown:
-        log.warning(
-            "entry %d has a command that this version does not know; it and %d more have no effect",
-            entries[unknown[0]].index,
-            len(unknown) - 1,
-        )
+def _with_small_results(entries: Sequence[Entry]) -> Sequence[Entry]:
+    """The result of a command of the first release can contain a whole value, so only a few of them
+    are applied in one step. They are msgpack arrays of three."""
+    for number, entry in enumerate(entries):
+        if entry.record.startswith(b"\x93", record.HEADER_SIZE):
+            return entries[: number + _LARGE_RESULTS]
+    return entries
+
+
+def is_known(machine: StateMachine, payload: bytes) -> bool:
+    """May a COMMAND entry with this payload enter the log?"""
+    try:
+        return machine.knows(decode_command(payload).body)
+    except (ValueError, RecursionError):
+        return False
+
+
+def _of_first_release(entry: Entry, feature_level: int) -> Committed:
+    from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
+
+    command = entries.decode(record.payload(entry))
+    if command is None or feature_level > features.CHECKS:
+        raise features.unknown_command(entry.index, record.payload(entry))
+    about = entry.index, entry.term, record.time_ms(entry), command.body, command.uid, command.node
+    return Committed(*about, feature_level, is_first_release=True)
+
+
+def describe(entry: Entry, in_words: Callable[[bytes], str]) -> tuple[Committed | None, str]:
+    """A COMMAND entry of any release, and what it does. `in_words` describes today's commands."""
+    try:
+        command = committed(entry, 0)
+    except features.NotSupported:
+        return None, "(not a command this version knows)"
+    assert command.body is not None
+    if command.is_first_release:
+        from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
+
+        in_words = entries.describe
+    return command, in_words(command.body)
 
 
 def replay(
@@ -88,5 +115,8 @@ def replay(
     Raises what `read` and `apply` do.
     """
     while machine.last_applied < last:
-        apply_entries(machine, read(machine.last_applied + 1, last, BATCH_BYTES))
+        entries = read(machine.last_applied + 1, last, BATCH_BYTES)
+        done = 0
+        while done < len(entries):
+            done += len(apply_entries(machine, entries[done : done + _STEP]))
         progress(machine.last_applied)

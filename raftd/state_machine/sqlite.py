@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import errno
 import logging
-import os
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from raftd.state_machine import answers, database
+from raftd.state_machine import answers, copies, database, formats
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.errors import Damaged, OSErrors, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -30,7 +29,6 @@ to apply that much again."""
 _PASSES = 5
 _LITTLE_BYTES = 1 << 20
 """At most this much of SQLite's write-ahead log is left for the time when nothing is applied."""
-_SYNC_BYTES = 16 << 20
 _STEPS_BETWEEN_LOOKS = 20_000
 """SQLite asks after so many of its steps, some milliseconds, whether a snapshot should stop."""
 
@@ -67,12 +65,14 @@ class SqliteState:
         self._interrupted = self._closed = False
 
     def _open(self) -> None:
-        self._writer = database.open_writer(self._path, self._tables.schema, durable=self._durable)
+        self._writer = database.open_writer(self._path, self._tables, durable=self._durable)
         self._cursor = self._writer.cursor()
         self._transaction = database.Transaction(self._writer, "IMMEDIATE")
         self._last_applied, self._last_applied_term = database.position(self._writer)
         self._context = database.context(self._writer)
         self._began_at = database.began_at(self._writer)
+        self._level = 0
+        """The feature level of the last batch since the file was opened."""
         self._syncing = database.Syncing(self._path) if self._durable else None
         self._logged_bytes = 0
         """About how much SQLite's write-ahead log has grown since the last checkpoint."""
@@ -103,13 +103,16 @@ class SqliteState:
         if not batch:
             return []
         assert batch[0].index == self._last_applied + 1, "entries are applied in order"
+        level = batch[0].feature_level
         with self._os_errors, self._transaction as cursor:
+            if level != self._level:
+                formats.upgrade(cursor, self._tables, level)
             results = self._results(cursor, batch)
             answers.keep(cursor, batch, results)
             last = batch[-1]
             kept = self._context if context is None else context(results)
             cursor.execute(_ADVANCE, (last.index, last.term, kept))
-        self._context = kept
+        self._context, self._level = kept, level
         self._last_applied, self._last_applied_term = last.index, last.term
         return results
 
@@ -209,7 +212,7 @@ class SqliteState:
         def compute() -> int:
             with self._os_errors, closing(connection):
                 connection.set_progress_handler(self._must_stop, _STEPS_BETWEEN_LOOKS)
-                return content_hash(connection, self._tables.schema)
+                return content_hash(connection, formats.hashed_tables(connection, self._tables))
 
         return compute
 
@@ -225,7 +228,7 @@ class SqliteState:
         with OSErrors(path, self._path):
             source = database.connect(self._path, mode="ro")
             try:
-                watch = _Watch(path, self._must_stop)
+                watch = copies.Watch(path, self._must_stop)
                 source.set_progress_handler(watch, _STEPS_BETWEEN_LOOKS)
                 # Reads in one transaction of its own; in WAL mode that holds up no writer.
                 source.execute("VACUUM INTO ?", (str(path),))
@@ -245,7 +248,11 @@ class SqliteState:
 
     def verify(self, path: Path) -> int:
         """Reads every byte of the snapshot."""
-        return self._verified(path, path)
+        with _as_snapshot(path):
+            return copies.verify(path, self._tables)
+
+    def format_of(self, path: Path) -> int | None:
+        return database.format_of(path, self._tables)
 
     def restore(self, path: Path) -> None:
         """After a crash there is the old state, the new one, or none."""
@@ -253,8 +260,9 @@ class SqliteState:
             raise ValueError(f"{path} is not a snapshot of the state: there is no such file")
         try:
             # Check the copy and not the original: what is checked is what is used.
-            database.copy(path, self._incoming)
-            self._verified(self._incoming, path)
+            with _as_snapshot(path):
+                copies.copy(path, self._incoming, self._tables)
+                copies.verify(self._incoming, self._tables, path)
             with self._os_errors, self._readers.paused():
                 remove(self._path)
                 # SQLite sees that its file is gone, and leaves alone what has its name next.
@@ -267,16 +275,11 @@ class SqliteState:
             remove(self._incoming)
         logger.debug("restored the state from %s, index %d", path, self._last_applied)
 
-    def _verified(self, file: Path, snapshot: Path) -> int:
-        """The index of the state in `file`, which is a copy of `snapshot`. Raises ValueError if it
-        is not a state."""
-        try:
-            return database.verify(file, self._tables.schema)
-        except Damaged as error:
-            raise ValueError(f"{snapshot} is not a snapshot of the state: {error}") from error
-
     def scratch(self) -> SqliteState:
         return SqliteState(self._path.parent, self._make_tables, durable=False)
+
+    def knows(self, body: bytes) -> bool:
+        return self._tables.knows(body)
 
     def describe(self, body: bytes) -> str:
         return self._tables.describe(body)
@@ -301,28 +304,9 @@ class SqliteState:
         return self._interrupted or self._closed
 
 
-class _Watch:
-    """Syncs a snapshot bit by bit while SQLite writes it, and says whether to stop.
-
-    A sync of a gigabyte at the end would delay the log on the same disk. If a sync fails, the
-    snapshot stops, because a later fsync would not report it.
-    """
-
-    def __init__(self, path: Path, must_stop: Callable[[], bool]) -> None:
-        self._path = path
-        self._must_stop = must_stop
-        self._synced = 0
-
-    def __call__(self) -> bool:
-        try:
-            size = self._path.stat().st_size
-            if size - self._synced >= _SYNC_BYTES:
-                handle = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
-                try:
-                    os.fdatasync(handle)
-                finally:
-                    os.close(handle)
-                self._synced = size
-        except OSError:
-            return True
-        return self._must_stop()
+@contextmanager
+def _as_snapshot(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except Damaged as error:
+        raise ValueError(f"{path} is not a snapshot of the state: {error}") from error

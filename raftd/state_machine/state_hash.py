@@ -14,7 +14,7 @@ that CHECK, also after a restart, until its state is replaced.
 
 Payload of a CHECK, little-endian: a byte that says which hash it is about (0: the log's, 1: the
 tables'); then, 8 bytes each, the index of the CHECK at which the nodes had it, and the hash. Index
-0: it only marks.
+0: it only marks. The first release had only the log's hash, and wrote no first byte.
 """
 
 from __future__ import annotations
@@ -98,9 +98,10 @@ def describe(entry: Entry) -> str:
     payload = record.payload(entry)
     if entry.type is EntryType.FEATURES:
         return f"all members can use feature level {payload[0] if payload else '?'}"
-    if len(payload) != _PAYLOAD.size:
+    try:
+        of, index, value = _decode_check(entry)
+    except features.NotSupported:
         return "a check that this raftd does not know"
-    of, index, value = _PAYLOAD.unpack(payload)
     if not index:
         return "all nodes compare their tables" if of == TABLES else "all nodes compare their state"
     return f"the {'tables' if of == TABLES else 'state'} at entry {index} had hash {value:08x}"
@@ -124,13 +125,14 @@ def follow(context: Context, entries: Sequence[Entry]) -> Context:
     first = entries[0]
     if first.type is EntryType.FEATURES:
         level = features.decode(record.payload(first))
-        return msgspec.structs.replace(context, level=max(context.level, level))
+        if level <= context.level:
+            return context
+        # The tables may change here, so they are due for a comparison.
+        tables = msgspec.structs.replace(context.tables, time_ms=0)
+        return msgspec.structs.replace(context, level=level, tables=tables)
     if first.type is not EntryType.CHECK or context.level < features.CHECKS:
         return context
-    payload = record.payload(first)
-    if len(payload) != _PAYLOAD.size:
-        raise features.NotSupported(f"entry {first.index} is no check that this raftd knows")
-    of, index, value = _PAYLOAD.unpack(payload)
+    of, index, value = _decode_check(first)
     ours = _own_hash(context, of, index)
     if ours is not None and ours != value:
         raise Diverged(index, ours, value)
@@ -140,6 +142,19 @@ def follow(context: Context, entries: Sequence[Entry]) -> Context:
     return Context(
         context.level, context.hash, first.index, context.hash, False, context.fresh, tables
     )
+
+
+def is_first_release(check: Entry) -> bool:
+    return len(record.payload(check)) == _PAYLOAD.size - 1
+
+
+def _decode_check(entry: Entry) -> tuple[int, int, int]:
+    payload = record.payload(entry)
+    if is_first_release(entry):
+        payload = bytes([LOG]) + payload
+    if len(payload) != _PAYLOAD.size or payload[0] not in {LOG, TABLES}:
+        raise features.NotSupported(f"entry {entry.index} is a check in an unknown format")
+    return _PAYLOAD.unpack(payload)
 
 
 def _own_hash(context: Context, of: int, index: int) -> int | None:

@@ -52,6 +52,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
     `uid` and `node`: who gave the command, and on which node. `feature_level`: what all members
     support (raftd.state_machine.features). A changed effect or result begins with its level.
     `id` and `oldest_id` are those of the Command. `members`: all of them, if the entry sets them.
+    `is_first_release`: `body` has the format of raftd.state_machine.first_release.
     """
 
     index: int
@@ -64,6 +65,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
     id: bytes = b""
     oldest_id: bytes = b""
     members: tuple[str, ...] = ()
+    is_first_release: bool = False
 
 
 class StateMachine(Protocol):
@@ -111,8 +113,12 @@ class StateMachine(Protocol):
         Indexes are contiguous and start at last_applied + 1. If a command is invalid, its result
         says so; nothing is raised. Raises OSError, with a text for people, if nothing was done. The
         node tries again if the disk is full (ENOSPC, EDQUOT) or another process has locked the
-        state (EBUSY). After any other error the node ends.
+        state (EBUSY). After any other error the node ends, and after features.NotSupported.
         """
+        ...
+
+    def knows(self, body: bytes) -> bool:
+        """Can `apply` handle this command? Any other would stop every node."""
         ...
 
     def answers(self, node: str) -> dict[bytes, bytes]:
@@ -176,6 +182,11 @@ class StateMachine(Protocol):
 
     def verify(self, path: Path) -> int:
         """Return the index of the snapshot at `path`. Raises ValueError if it is not a snapshot."""
+        ...
+
+    def format_of(self, path: Path) -> int | None:
+        """The format of the snapshot at `path` (formats.py), or None if it cannot be read. For an
+        unknown format this raises features.NotSupported, as `verify` and `restore` do."""
         ...
 
     def restore(self, path: Path) -> None:

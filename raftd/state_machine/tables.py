@@ -31,7 +31,7 @@ compare both. A node that differs stops serving. Therefore:
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from raftd.state_machine.state_machine import Committed
@@ -43,13 +43,24 @@ class Tables(Protocol):
 
     @property
     def schema(self) -> Mapping[str, str]:
-        """For each table and index the statement that creates it. No others are allowed."""
+        """For each table and index the statement that creates it in a new state. This never
+        changes after a release: `upgrades` do that."""
+        ...
+
+    @property
+    def upgrades(self) -> Mapping[int, Sequence[str]]:
+        """For feature levels from 2 on, the statements that all nodes run when they reach it."""
+        ...
+
+    def knows(self, body: bytes) -> bool:
+        """Is this a kind of command that `apply` has a result for? It may still be invalid."""
         ...
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         """Do the command `entry.body` in the transaction of `cursor`, and return its result.
 
         If the command is invalid, the result says so. `entry.index` is the revision of the change.
+        Raises features.NotSupported unless `knows` is true for it.
         """
         ...
 

@@ -8,6 +8,7 @@
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots
     sessions/    raftd.api.session_files; missing until a client has asked for such a file
+    state/       raftd.state_machine.database
 
 `node-id` is written first, with incarnation 0. As long as it has that, the node has promised
 nothing to anybody, and a start creates everything else again. Later, all files must exist. Without
@@ -112,8 +113,12 @@ class NodeDocument(msgspec.Struct, frozen=True):
     """The file `node-id`. `initial` has the members with which the cluster started. `lost` has the
     first and last entry that a repair removed although they may have been acknowledged.
 
-    `format` is the document's version. It is 2 if the directory may contain something that the
-    first raftd does not know, so that the first raftd refuses it.
+    `format` is the document's version. It is 2 if the log may have FEATURES or CHECK entries, and
+    at least the format of the state (raftd.state_machine.formats). It rises first, because 0.1.0
+    refuses a directory of format 3, but would delete such a state.
+
+    `migrated` is set once raftd.offline.migration has nothing to do here. 0.1.0 ignores the field
+    and drops it when it starts. `first_release` means that the data came from the first release.
     """
 
     identity: Identity
@@ -121,6 +126,8 @@ class NodeDocument(msgspec.Struct, frozen=True):
     closed: Closed | None = None
     lost: tuple[int, int] | None = None
     format: int = 1
+    migrated: bool = False
+    first_release: bool = False
 
 
 class PeersDocument(msgspec.Struct, frozen=True):

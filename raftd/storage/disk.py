@@ -75,7 +75,7 @@ __all__ = [
 ]
 
 NEWER = 2
-"""The format of a directory that contains something that the first raftd does not know."""
+"""The format of a directory whose log may have FEATURES or CHECK entries."""
 
 
 class Disk:
@@ -135,7 +135,7 @@ class Disk:
             locked = Directory(files, directory)
             try:
                 identity = Identity(name, new_node_id(membership_index, files), cluster_id, 0)
-                new = NodeDocument(identity, initial)
+                new = NodeDocument(identity, initial, migrated=True)
                 return cls(
                     open_directory(files, locked, new, segment_bytes, tail_bytes, last_applied)
                 )
@@ -162,6 +162,10 @@ class Disk:
     def initial(self) -> Configuration:
         """The members with which the cluster started, as far as this directory knows."""
         return self._document.initial
+
+    @property
+    def document(self) -> NodeDocument:
+        return self._document
 
     @property
     def first_index(self) -> int:
@@ -231,7 +235,7 @@ class Disk:
                 if self._document.format < NEWER and any(
                     entry.type > EntryType.CONFIGURATION for entry in entries
                 ):
-                    self._raise_format()
+                    self._raise_format(NEWER)
                 assert entries[-1].term <= self._hard_state.value.current_term, "term not saved"
                 self._wal.append(entries)
 
@@ -374,15 +378,15 @@ class Disk:
                 self._hard_state.close()
                 self._directory.close()
 
-    def raise_format(self) -> None:
-        """Note durably that the directory contains something that the first raftd does not know.
-        Raises DiskFull, StorageFailed."""
+    def raise_format(self, number: int = NEWER) -> None:
+        """Note durably that only a raftd that knows this format may open the directory. Raises
+        DiskFull, StorageFailed."""
         with self._writing, self._saving:
-            if self._document.format < NEWER:
-                self._raise_format()
+            if self._document.format < number:
+                self._raise_format(number)
 
-    def _raise_format(self) -> None:
-        document = msgspec.structs.replace(self._document, format=NEWER)
+    def _raise_format(self, number: int) -> None:
+        document = msgspec.structs.replace(self._document, format=number)
         self._directory.store(document)
         self._document = document
 

@@ -249,4 +249,4 @@ def _next_incarnation(files: Files, document: NodeDocument) -> NodeDocument:
     last = document.identity
     incarnation = next_incarnation(last.incarnation, files)
     identity = Identity(last.name, last.node_id, last.cluster_id, incarnation)
-    return NodeDocument(identity, document.initial, format=document.format)
+    return msgspec.structs.replace(document, identity=identity, closed=None)

@@ -15,6 +15,7 @@ import msgspec
 from raftd.raft import configuration
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import EntryType
+from raftd.storage.errors import DirectoryMismatch
 from raftd.storage.index import OFFSET_BITS, Index
 from raftd.storage.scan import Scan
 from raftd.wire.record import HEADER, HEADER_SIZE
@@ -90,4 +91,5 @@ class Replay:
                 raise scan.damage(position, reason, number) from error
             self.configurations.append((number, members))
         elif kind > _LAST_TYPE:
-            raise scan.damage(position, f"unknown entry type {kind}", number)
+            reason = f"entry {number} has the unknown entry type {kind}; install a newer raftd"
+            raise DirectoryMismatch(scan.path, reason)

@@ -118,8 +118,8 @@ async def test_a_write_is_done_once_although_the_snapshot_takes_two_attempts(
     """The disk is full right after the state was replaced."""
     failures = [DiskFull("write", tmp_path, ENOSPC)]
 
-    def raise_format() -> None:
-        if failures:
+    def raise_format(of_snapshot: int = 0) -> None:
+        if failures and not of_snapshot:
             raise failures.pop()
 
     async with small_logs(tmp_path) as cluster:

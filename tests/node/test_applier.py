@@ -16,12 +16,12 @@ from trio.testing import MockClock
 from raftd.errors import Busy
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.upkeep import Upkeep
-from raftd.raft.log import Log
+from raftd.raft.log import EntryType, Log
 from raftd.state_machine.state_machine import Committed
+from raftd.wire import record
 from tests.node.cluster import Held, running, until
 from tests.node.core import core
 from tests.node.test_snapshots import SMALL, caught_up, grow, left_behind
-from tests.raft.durable import log_of
 from tests.scheduler.virtual import VirtualScheduler
 
 
@@ -39,6 +39,9 @@ class Restored:
         self.applied += indexes
         return [b"%d" % index for index in indexes]
 
+    def format_of(self, path: Path) -> int:
+        return 1
+
     def restore(self, path: Path) -> None:
         self.last_applied = 5
 
@@ -47,10 +50,12 @@ class Restored:
 async def applying(*, in_place: bool) -> AsyncIterator[tuple[Applier, Restored]]:
     """An applier that may apply nine entries."""
     log = Log()
-    log.append(*log_of([1] * 9))
+    records = [record.encode(index, 1, EntryType.NO_OP, b"", 0) for index in range(1, 10)]
+    log.append(*record.decode_all(b"".join(records)))
     machine = Restored()
     async with VirtualScheduler().open() as scheduler:
-        given = core(scheduler, state=SimpleNamespace(log=log), machine=machine)
+        disk = SimpleNamespace(raise_format=lambda _: None)
+        given = core(scheduler, state=SimpleNamespace(log=log), disk=disk, machine=machine)
         if not in_place:
             given.health.save_began = trio.current_time() - 1
         yield Applier(given, Upkeep(given)), machine

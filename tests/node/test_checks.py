@@ -298,15 +298,15 @@ async def test_a_feature_waits_for_the_last_old_member(
         await cluster.start("n1")
         await checked(cluster)
         for host in cluster.hosts.values():
-            assert host.disk._document.format == 2
+            assert host.disk._document.format == 3
 
 
 async def test_the_directory_says_so_before_the_entry_is_there(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """An older raftd must refuse a directory with an entry that it does not know."""
-    async with running(tmp_path, 1) as cluster:
-        leader = await cluster.leader()
+    async with running(tmp_path) as cluster:
+        leader = cluster["n1"]
         seen: list[int] = []
         append = leader.disk._wal.append
 
@@ -321,7 +321,8 @@ async def test_the_directory_says_so_before_the_entry_is_there(
         await leader.put("a", "1")
         await checked(cluster)
         assert seen
-        assert set(seen) == {2}
+        assert seen[0] == 2, "the previous release can open it until the entry is applied"
+        assert leader.disk.document.format == 3
 
 
 async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
@@ -340,7 +341,7 @@ async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
         await cluster.start(late)
         await checked(cluster)
         assert context(cluster[late]).hash == context(leader).hash
-        assert cluster[late].disk._document.format == 2
+        assert cluster[late].disk._document.format == 3
 
 
 async def tables_compared(cluster: Cluster) -> int:

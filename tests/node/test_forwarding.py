@@ -257,14 +257,10 @@ async def test_a_message_with_too_many_commands_is_not_read(
         assert [text for text in caplog.messages if "512" in text] != []
 
 
-async def test_many_commands_that_make_no_sense_are_one_line_in_the_log(
-    autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
+async def test_a_command_that_would_stop_all_nodes_does_not_enter_the_log(
+    autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
-        answer = await ask(cluster, ForwardRequest(1, RUN, 1, (b"",) * MAX_FORWARDED))
-        assert isinstance(answer, ForwardResponse)
-        assert count_commands(await cluster.leader()) == MAX_FORWARDED
-        told = [
-            text for text in caplog.messages if "a command that this version does not know" in text
-        ]
-        assert 1 <= len(told) <= 2 * len(cluster.names)
+        answer = await ask(cluster, ForwardRequest(1, RUN, 1, (put(b"a"), b"")))
+        assert answer.failure == "refused"
+        assert count_commands(await cluster.leader()) == 0

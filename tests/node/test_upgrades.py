@@ -42,6 +42,9 @@ decode_rename = msgspec.msgpack.Decoder(Rename).decode
 class NewerTables(KeyValueTables):
     """Knows `Rename`. It also changes a result: `existed` is always True."""
 
+    def knows(self, body: bytes) -> bool:
+        return body[1] == 99 or super().knows(body)
+
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         assert entry.body is not None
         try:
@@ -129,12 +132,12 @@ def same_state(cluster: Cluster) -> int:
     return min(context.level for context in contexts)
 
 
-def test_unknown_commands_have_a_fixed_result() -> None:
+def test_invalid_commands_have_a_fixed_result() -> None:
     """Results are hashed, so they must not contain what another version of a library says."""
     with sqlite3.connect(":memory:") as connection:
         results = {
             KeyValueTables().apply(connection.cursor(), Committed(1, 1, 0, body))
-            for body in (b"", b"\xc1", b"\x91\x05", encode(Rename(b"a", b"b")))
+            for body in (b"\x91\x01", b"\x91\x05", encode((1, b"key", b"value", -1)))
         }
     connection.close()
     assert len(results) == 1

@@ -14,13 +14,13 @@ from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 
-from raftd.state_machine import answers
+from raftd.state_machine import answers, formats
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.files import Files
 
-POSITION = "CREATE TABLE position (last_applied INTEGER, context BLOB)"
+POSITION = "CREATE TABLE position (last_applied_index INTEGER, context BLOB)"
 Watch = Callable[[Sequence[Committed], Sequence[bytes]], None]
 
 
@@ -52,7 +52,7 @@ class Machine:
 
     def content(self) -> tuple[int, int]:
         """The same for equal states, and only for them. Their bytes may differ."""
-        return self.last_applied, content_hash(self._database, KeyValueTables.schema)
+        return self.last_applied, _hash(self._database)
 
     def lose_power(self, random: Random) -> None:
         self._use(_load(random.choice(self._images)))
@@ -72,6 +72,7 @@ class Machine:
         assert batch[0].index == self.last_applied + 1, "entries are applied in order"
         cursor = self._cursor
         cursor.execute("BEGIN")
+        formats.upgrade(cursor, self._tables, batch[0].feature_level)
         results = [
             b"" if entry.body is None else self._tables.apply(cursor, entry) for entry in batch
         ]
@@ -79,7 +80,7 @@ class Machine:
         if context is not None:
             self.context = context(results)
         self.last_applied = batch[-1].index
-        cursor.execute("UPDATE position SET last_applied = ?, context = ?", _row(self))
+        cursor.execute("UPDATE position SET last_applied_index = ?, context = ?", _row(self))
         cursor.execute("COMMIT")
         self._images.append(self.image())
         self.watch(batch, results)
@@ -99,11 +100,11 @@ class Machine:
 
     def keep(self, context: bytes) -> None:
         self.context = context
-        self._cursor.execute("UPDATE position SET last_applied = ?, context = ?", _row(self))
+        self._cursor.execute("UPDATE position SET last_applied_index = ?, context = ?", _row(self))
 
     def hash_later(self) -> Callable[[], int]:
         copy = _load(self.image())
-        return lambda: content_hash(copy, KeyValueTables.schema)
+        return lambda: _hash(copy)
 
     # ---- snapshots
 
@@ -120,6 +121,9 @@ class Machine:
     def verify(self, path: Path) -> int:
         return _position(self._read(path))[0]
 
+    def format_of(self, path: Path) -> int:
+        return self._read(path).execute("PRAGMA user_version").fetchone()[0] or formats.INITIAL
+
     def restore(self, path: Path) -> None:
         self._use(self._read(path))
         self.watch((), ())
@@ -135,6 +139,9 @@ class Machine:
 
     def scratch(self) -> Machine:
         return Machine(self.files)
+
+    def knows(self, body: bytes) -> bool:
+        return self._tables.knows(body)
 
     def describe(self, body: bytes) -> str:
         return self._tables.describe(body)
@@ -155,6 +162,10 @@ class Machine:
 
     def close(self) -> None:
         """It is still there in the next life."""
+
+
+def _hash(database: sqlite3.Connection) -> int:
+    return content_hash(database, formats.hashed_tables(database, KeyValueTables()))
 
 
 def _open() -> sqlite3.Connection:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from raftd.state_machine import database
+from raftd.state_machine import database, features, formats
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.commands import Get, Put, Range
 from raftd.state_machine.kv.queries import Item
@@ -125,8 +125,8 @@ def test_a_truncated_file_is_made_anew(
 
 def other_tables(path: Path) -> None:
     with sqlite3.connect(path) as connection:
-        connection.execute(f"PRAGMA application_id = {database.APPLICATION_ID}")
-        connection.execute(f"PRAGMA user_version = {database.SCHEMA_VERSION}")
+        connection.execute(f"PRAGMA application_id = {formats.APPLICATION_ID}")
+        connection.execute(f"PRAGMA user_version = {formats.INITIAL}")
         connection.execute("CREATE TABLE stranger (x)")
     connection.close()
 
@@ -139,7 +139,7 @@ def foreign(path: Path) -> None:
 
 def changed(statement: str) -> Maker:
     def make(path: Path) -> None:
-        database.open_writer(path, KeyValueTables.schema).close()
+        database.open_writer(path, KeyValueTables()).close()
         with sqlite3.connect(path) as connection:
             connection.execute(statement)
             connection.execute("PRAGMA journal_mode = DELETE")
@@ -159,17 +159,19 @@ def broken_page(path: Path) -> None:
     path.write_bytes(data)
 
 
+OTHER_FORMATS = {
+    "foreign": foreign,
+    "other tables": other_tables,
+    "newer": changed("PRAGMA user_version = 99"),
+    "trigger": changed(
+        "CREATE TRIGGER t AFTER INSERT ON items BEGIN DELETE FROM items; END",
+    ),
+}
 NO_DATABASES: dict[str, Maker] = {
     "empty": lambda path: path.write_bytes(b""),
     "zeros": lambda path: path.write_bytes(bytes(8192)),
     "text": lambda path: path.write_bytes(b"hello world\n" * 1000),
     "header only": lambda path: path.write_bytes(b"SQLite format 3\0" + b"\xff" * 5000),
-    "foreign": foreign,
-    "other tables": other_tables,
-    "newer": changed("PRAGMA user_version = 2"),
-    "trigger": changed(
-        "CREATE TRIGGER t AFTER INSERT ON items BEGIN DELETE FROM items; END",
-    ),
     "no position": changed("DELETE FROM position"),
     "negative": changed("UPDATE position SET last_applied_index = -1"),
     "begins later than it ends": changed("UPDATE position SET began_at = 2000"),
@@ -195,6 +197,24 @@ def test_what_is_no_database_is_made_anew(
     fill(store, 3)
     store.close()
     assert SqliteState(state).last_applied == 3
+
+
+@pytest.mark.parametrize("make", OTHER_FORMATS.values(), ids=OTHER_FORMATS)
+def test_another_format_is_refused_and_left_alone(tmp_path: Path, make: Maker) -> None:
+    file = tmp_path / "kv.db"
+    make(file)
+    before = file.read_bytes()
+    with pytest.raises(features.NotSupported, match=r"which has .*format"):
+        SqliteState(tmp_path)
+    assert list(tmp_path.iterdir()) == [file]
+    store = SqliteState(tmp_path / "other")
+    fill(store, 7)
+    for use in (store.verify, store.restore):
+        with pytest.raises(features.NotSupported, match=str(file)):
+            use(file)
+    assert len(items(store, Range(b""))) == 7
+    store.close()
+    assert file.read_bytes() == before
 
 
 def test_a_broken_page_is_found_by_a_check_and_made_anew_at_the_next_start(tmp_path: Path) -> None:

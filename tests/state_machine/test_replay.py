@@ -11,7 +11,7 @@ from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import Compare, Put, Txn
-from raftd.state_machine.replay import apply_entries, committed, replay
+from raftd.state_machine.replay import apply_entries, committed, is_known, replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.state_machine.state_machine import Command, Committed, encode_command
@@ -38,7 +38,28 @@ def test_the_tables_are_told_who_gave_a_command() -> None:
     payload = encode_command(Command(bytes(8), 1000, "node1", b"body", b"oldest"))
     told = committed(entry(5, EntryType.COMMAND, payload), features.CHECKS)
     assert told == Committed(5, 1, 0, b"body", 1000, "node1", features.CHECKS, bytes(8), b"oldest")
-    assert committed(entry(5, EntryType.COMMAND, b"\xc1"), 0) == Committed(5, 1, 0, None)
+
+
+UNKNOWN_BODIES = (b"", b"\xc1", b"\x91" * 1000, commands.encode((99, b"key")), b"\x81\x01\x01")
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b"",
+        b"\xc1",
+        b"\x93\x00\xa1\xff\xc4\x00",
+        commands.encode((0, "node1", commands.encode((4, b"key")))),
+        *(encode_command(Command(bytes(8), 0, "a", body)) for body in UNKNOWN_BODIES),
+    ],
+    ids=lambda payload: payload[-12:].hex(),
+)
+def test_an_unknown_command_is_never_skipped(machine: SqliteState, payload: bytes) -> None:
+    empty = machine.hash_later()()
+    assert not is_known(machine, payload)
+    with pytest.raises(features.NotSupported, match="entry 2 has a command in an unknown format"):
+        apply_entries(machine, [command(1, Put(b"k", b"v")), entry(2, EntryType.COMMAND, payload)])
+    assert (machine.last_applied, machine.hash_later()()) == (0, empty)
 
 
 def test_the_hash_of_a_state_does_not_depend_on_the_steps(

@@ -10,7 +10,7 @@ from typing import ClassVar
 
 import pytest
 
-from raftd.state_machine import content_hash
+from raftd.state_machine import content_hash, features
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
 from raftd.state_machine.tables import Tables
@@ -23,6 +23,7 @@ class Words:
         "words": "CREATE TABLE words (length INTEGER, place INTEGER, word TEXT, note BLOB,"
         " PRIMARY KEY (length, place)) STRICT, WITHOUT ROWID",
     }
+    upgrades: ClassVar = {2: ["CREATE TABLE later (id INTEGER PRIMARY KEY) STRICT"]}
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         assert entry.body is not None
@@ -84,8 +85,27 @@ def test_a_snapshot_has_the_same_tables(state: SqliteState, tmp_path: Path) -> N
     with closing(state.scratch()) as other:
         other.restore(tmp_path / "snapshot")
         assert add(other, "four") == [b"4 at 4"]
-    with closing(SqliteState(tmp_path / "keys")) as keys, pytest.raises(ValueError, match="tables"):
+    with (
+        closing(SqliteState(tmp_path / "keys")) as keys,
+        pytest.raises(features.NotSupported, match="other tables"),
+    ):
         keys.restore(tmp_path / "snapshot")
+
+
+def test_the_tables_change_with_the_entry_for_a_level(state: SqliteState, tmp_path: Path) -> None:
+    file = tmp_path / "state" / "kv.db"
+    state.apply([Committed(1, 1, 0, None, feature_level=1)])
+    with pytest.raises(ZeroDivisionError):
+        state.apply([Committed(2, 1, 0, None, feature_level=2)], lambda _: 1 / 0)
+    assert state.format_of(file) == 1
+    state.apply([Committed(2, 1, 0, None, feature_level=2)])
+    assert state.format_of(file) == 3
+    before = state.hash_later()()
+    state._writer.execute("INSERT INTO later VALUES (1)")
+    assert state.hash_later()() != before
+    state.snapshot(tmp_path / "snapshot")
+    state.restore(tmp_path / "snapshot")
+    assert state.apply([Committed(3, 1, 0, b"one", feature_level=2)]) == [b"1 at 3"]
 
 
 def test_the_hash_sees_every_change(state: SqliteState) -> None:

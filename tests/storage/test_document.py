@@ -49,11 +49,11 @@ def test_every_changed_bit_and_every_cut_is_noticed() -> None:
 
 
 def test_a_newer_version_is_not_reported_as_damage() -> None:
-    content = document.encode("thing", b'{"something":"else"}', version=3)
-    with pytest.raises(DirectoryMismatch, match="format version 3 is newer"):
+    content = document.encode("thing", b'{"something":"else"}', version=9)
+    with pytest.raises(DirectoryMismatch, match="format version 9 is newer"):
         read(files_with(content))
     with pytest.raises(DirectoryDamaged):
-        read(files_with(content.replace(b" 3 ", b" 4 ")))
+        read(files_with(content.replace(b" 9 ", b" 4 ")))
 
 
 def test_documents_of_another_kind_are_refused() -> None:

@@ -222,9 +222,14 @@ def test_impossible_records_are_damage() -> None:
     good = entry(1).record
     changed = good[:40] + b"?" + good[41:]
     refused(with_record(changed), "record's checksum")
-    for kind, match in ((2, "configuration is not valid"), (9, "unknown entry type 9")):
+
+    def of_type(kind):
         body = good[4:32] + bytes([kind]) + good[33:]
-        refused(with_record(crc32(body).to_bytes(4, "little") + body), match)
+        return with_record(crc32(body).to_bytes(4, "little") + body)
+
+    refused(of_type(2), "configuration is not valid")
+    with pytest.raises(DirectoryMismatch, match="unknown entry type 9"):
+        open_disk(of_type(9))
     refused(with_record(good + b"more"), "frame has other entries than its header")
 
 

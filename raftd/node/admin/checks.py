@@ -45,6 +45,8 @@ class Checks:
         self._peers = peers
         self._status = status
         self._said: tuple[int, ...] = ()
+        self._answering: set[str] = set()
+        """While a member is down, the others are asked for their level only if this changes."""
         self._compared = 0
         """the last check of the tables for which all members have reported their hash"""
         self._differing: set[tuple[int, str]] = set()
@@ -60,10 +62,12 @@ class Checks:
         core, state = self._core, self._state
         while context_of(self._machine).level < core.settings.feature_level:
             if state.role is not Role.LEADER:
+                if state.leader is not None:  # to notice if it runs the first release
+                    core.scheduler.in_task(poll, self._peers, [state.leader], _TIMEOUT)
                 await core.roles_changed.park()
             elif self._machine.last_applied < state.term_start_index:
                 await core.progressed.park()  # an earlier leader may have raised it
-            elif all(each.answers for each in state.progress.values()) and await self._offer():
+            elif await self._offer():
                 with trio.move_on_after(self._interval):
                     await core.roles_changed.park()
             else:
@@ -71,6 +75,10 @@ class Checks:
 
     async def _offer(self) -> bool:
         """Propose the highest common level, if it is new. Returns whether all members answered."""
+        answering = {name for name, each in self._state.progress.items() if each.answers}
+        before, self._answering = self._answering, answering
+        if answering == before and len(answering) < len(self._state.progress):
+            return False
         reports = await self._ask_all()
         if not reports.keys() >= set(self._state.configuration.members):
             return False

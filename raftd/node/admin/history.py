@@ -16,6 +16,7 @@ from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
 from raftd.raft.state import SnapshotMetadata
 from raftd.scheduler.scheduler import Scheduler
+from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay
 from raftd.storage.disk import SnapshotReader, StorageError
 
@@ -67,7 +68,7 @@ class History:
     @asynccontextmanager
     async def state(self, at: int | None) -> AsyncIterator[SavedState]:
         """Open the state after entry `at` or, without `at`, the newest snapshot. If there is none,
-        take one.
+        or only one with the tables of the first release, take one.
 
         Raises NoSuchState, Refused.
         """
@@ -81,7 +82,8 @@ class History:
             yield SavedState(self._info(reader.metadata), reader, self._scheduler)
 
     async def _newest(self) -> SnapshotReader:
-        if not self._disk.snapshot.last_included_index:
+        file = self._disk.snapshot_file
+        if file is None or await self._in_thread(self._machine.format_of, file) == FIRST_RELEASE:
             await self.take()
         try:
             reader = await self._in_thread(self._disk.open_snapshot)

@@ -11,8 +11,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.membership import describe
-from raftd.state_machine import state_hash
-from raftd.state_machine.state_machine import Command, decode_command
+from raftd.state_machine import replay, state_hash
 from raftd.wire import record
 
 MAX_ENTRIES = 1000
@@ -96,13 +95,9 @@ class LogView:
     def describe(self, entry: Entry) -> LogEntry:
         uid, node, what = None, None, ""
         if entry.type is EntryType.COMMAND:
-            try:
-                command: Command = decode_command(record.payload(entry))
-            except msgspec.DecodeError:
-                what = "(not a command this version knows)"
-            else:
+            command, what = replay.describe(entry, self._core.machine.describe)
+            if command is not None:
                 uid, node = command.uid, command.node
-                what = self._core.machine.describe(command.body)
         elif entry.configuration is not None:
             what = f"voters {describe(entry.configuration)}"
         elif entry.type is EntryType.NO_OP:

@@ -9,6 +9,7 @@ import trio
 
 from raftd.node.admin.reports import NodeReport
 from raftd.node.peers.peers import PeerRefused, Peers
+from raftd.state_machine import features
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
@@ -28,6 +29,8 @@ async def poll(peers: Peers, names: Iterable[str], timeout: float) -> dict[str, 
             response = await peers.call(name, ReportRequest(), timeout)
             if isinstance(response, ReportResponse):
                 report = _decode(response.report)
+                if report.supports <= features.CHECKS and not _has_tables(response.report):
+                    peers.versions.first_release.add(name)
                 half_ms = round((trio.current_time() - asked) * 500)
                 time_ms = report.time_ms - half_ms
                 reports[name] = msgspec.structs.replace(report, time_ms=time_ms)
@@ -38,3 +41,8 @@ async def poll(peers: Peers, names: Iterable[str], timeout: float) -> dict[str, 
         for name in names:
             nursery.start_soon(ask, name)
     return reports
+
+
+def _has_tables(report: bytes) -> bool:
+    """Only the first release's reports lack this field."""
+    return "tables" in msgspec.msgpack.decode(report, type=dict[str, msgspec.Raw])

@@ -18,16 +18,18 @@ from raftd.node.applying import restoring
 from raftd.node.applying.restoring import FULL, PASSING
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.core import Core
-from raftd.raft.log import Entry
+from raftd.raft.log import Entry, EntryType
 from raftd.scheduler.promise import Promise
-from raftd.state_machine import features
+from raftd.state_machine import features, formats
 from raftd.state_machine.replay import apply_entries
 from raftd.state_machine.state_hash import Diverged
 from raftd.state_machine.state_machine import StateLost
-from raftd.storage.disk import DirectoryMismatch, NotInLog, StorageFailed
+from raftd.storage.disk import DirectoryMismatch, DiskFull, NotInLog, StorageFailed
+from raftd.wire import record
 
 log = logging.getLogger("raftd.node")
 
+_FEATURES = EntryType.FEATURES
 BATCH_BYTES = 256 << 10
 MAX_IN_PLACE = 256
 """Entries that are applied in the event loop: a millisecond or two."""
@@ -82,7 +84,7 @@ class Applier:
         if count > MAX_IN_PLACE or self._health.wrong_state or not self.may_use_machine:
             return False
         entries = self._log.slice(self.applied_index + 1, BATCH_BYTES)
-        if entries is None or len(entries) < count:
+        if entries is None or len(entries) < count or entries[0].type is _FEATURES:
             return False
         try:
             results = apply_entries(self._machine, entries[:count])
@@ -114,6 +116,7 @@ class Applier:
         """Replace the state by the snapshot at `path`. If that fails with DiskFull, nothing has
         changed. Raises DiskFull, DirectoryDamaged, StorageFailed."""
         async with self._core.machine_lock:
+            await self._in_thread(restoring.raise_format, self._core.disk, self._machine, path)
             self.restores += 1
             before = self.applied_index
             # The snapshot may be older than the state. Reads that need more have to wait.
@@ -187,12 +190,17 @@ class Applier:
         or another process has locked the state; any other failure is final."""
         while True:
             try:
-                if len(entries) <= MAX_IN_PLACE and self._is_quick:
+                if entries[0].type is _FEATURES:
+                    results = await self._in_thread(self._apply_level, entries[0])
+                elif len(entries) <= MAX_IN_PLACE and self._is_quick:
                     results = apply_entries(self._machine, entries)
                 else:
                     results = await self._in_thread(apply_entries, self._machine, entries)
             except features.NotSupported as error:
                 raise DirectoryMismatch(self._core.disk.path, str(error)) from error
+            except DiskFull as error:
+                self._health.set_state_problem(str(error), "disk-full")
+                await trio.sleep(RETRY_INTERVAL)
             except StateLost:
                 raise
             except OSError as error:
@@ -205,6 +213,11 @@ class Applier:
             else:
                 self._health.set_state_problem(None)
                 return results
+
+    def _apply_level(self, entry: Entry) -> list[bytes]:
+        """A new level changes the format of the state, which may take long."""
+        self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
+        return apply_entries(self._machine, [entry])
 
     # ---- answers
 

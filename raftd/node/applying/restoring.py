@@ -9,8 +9,9 @@ from errno import EBUSY, EDQUOT, EIO, ENOSPC
 from pathlib import Path
 
 from raftd.open_files import OUT_OF_FILES, patiently
+from raftd.state_machine import features, formats
 from raftd.state_machine.state_machine import StateMachine
-from raftd.storage.disk import DirectoryDamaged, DiskFull, SnapshotRejected, StorageFailed
+from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, SnapshotRejected, StorageFailed
 
 FULL = (ENOSPC, EDQUOT)
 PASSING = (*FULL, EBUSY, *OUT_OF_FILES)
@@ -26,6 +27,13 @@ def check(machine: StateMachine, path: Path, index: int) -> None:
         raise SnapshotRejected(str(error)) from error
     if found != index:
         raise SnapshotRejected(f"it has the state up to entry {found}, not {index}")
+
+
+def raise_format(disk: Disk, machine: StateMachine, path: Path) -> None:
+    """Lock out older versions before the state gets the format of the snapshot at `path`. If that
+    cannot be read now, it may be the newest. Raises DiskFull, StorageFailed."""
+    found = machine.format_of(path)
+    disk.raise_format(formats.at_level(features.SUPPORTED) if found is None else found)
 
 
 def restore(machine: StateMachine, path: Path, index: int) -> None:

@@ -16,6 +16,7 @@ from raftd.node.core import Core
 from raftd.raft.messages import InstallSnapshotRequest
 from raftd.raft.progress import Mode
 from raftd.raft.state import SnapshotMetadata
+from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DiskFull, SnapshotRejected, StorageFailed
 from raftd.storage.received import Received
@@ -111,10 +112,10 @@ class Snapshots:
             return await self._in_thread(self._disk.adopt_snapshot, path, metadata)
         except (OSError, DiskFull, SnapshotRejected) as error:
             raise SnapshotFailed(str(error)) from error
-        except StorageFailed as error:
+        except (StorageFailed, NotSupported) as error:
             self._fail(error)
 
-    def _fail(self, error: StorageFailed | StateLost) -> NoReturn:
+    def _fail(self, error: StorageFailed | StateLost | NotSupported) -> NoReturn:
         """End the node, and tell whoever asked for the snapshot."""
         self._core.scheduler.fail(error)
         raise SnapshotFailed(str(error)) from error

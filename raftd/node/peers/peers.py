@@ -26,12 +26,12 @@ from raftd.node.peers.admission import (
     Unknown,
 )
 from raftd.node.peers.tracing import trace
+from raftd.node.peers.versions import Versions
 from raftd.raft.messages import Message
 from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Certified
-from raftd.wire import codec
 from raftd.wire.client_messages import ClientMessage, FailedResponse, RefusedResponse
 from raftd.wire.codec import DecodeError, Envelope
 
@@ -84,6 +84,7 @@ class Peers:
         self._disk = core.disk
         self._scheduler = core.scheduler
         self._admission = Admission(core.disk, core.state, core.scheduler)
+        self.versions = Versions(core.disk)
         self._said: dict[str, set[str]] = {}
         """reasons that were logged in this minute, by member, or under "" for all other senders"""
         self._said_since = trio.current_time()
@@ -136,7 +137,7 @@ class Peers:
 
         def arrived(carried: Promise[bytes]) -> None:
             try:
-                envelope = codec.decode(carried.result())
+                envelope = self.versions.decode(carried.result())
             except Unreachable as error:
                 answer.fail(error)
             except DecodeError as error:
@@ -154,13 +155,14 @@ class Peers:
                     )
                     checked.when_done(answer.follow)
 
-        request = codec.encode(self._envelope(peer, message))
+        request = self.versions.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk).when_done(arrived)
         return answer
 
     def _is_known(self, envelope: Envelope, expected: str) -> bool:
         """Whether the sender is already known, and neither side refuses the other."""
         try:
+            self.versions.check(envelope.sender)
             if not self._admission.admits(envelope, expected):
                 return False
         except NotAdmitted:
@@ -198,7 +200,7 @@ class Peers:
 
         `certified` is from the sender's certificate, or None without certificates."""
         try:
-            envelope = codec.decode(data)
+            envelope = self.versions.decode(data)
         except DecodeError as error:
             self._refuse(None, str(error))
             return Promise.done(None)
@@ -221,7 +223,7 @@ class Peers:
             if message is None:
                 reply.set(None)
             else:
-                reply.set(codec.encode(self._envelope(envelope.sender, message)))
+                reply.set(self.versions.encode(self._envelope(envelope.sender, message)))
 
         handler(envelope.sender, envelope.message).when_done(wrap)
         return reply
@@ -233,7 +235,7 @@ class Peers:
         except Unknown as error:
             self._refuse(None, str(error))
             failed = FailedResponse("refused", str(error))
-            return codec.encode(self._envelope(envelope.sender, failed))
+            return self.versions.encode(self._envelope(envelope.sender, failed))
         except NotAdmitted as error:
             if isinstance(error, OtherIdExpected):
                 await self._other_id_expected(envelope.sender, error)
@@ -245,7 +247,7 @@ class Peers:
                 answer = msgspec.structs.replace(
                     answer, cluster_id=_NOBODY, node_id=_NOBODY, incarnation=0, recipient_id=b""
                 )
-            return codec.encode(answer)
+            return self.versions.encode(answer)
         except DiskFull as error:
             log.warning("cannot save the identity of %s: %s", envelope.sender, error)
             return None
@@ -267,6 +269,7 @@ class Peers:
 
     async def _admit(self, envelope: Envelope, expected: str) -> None:
         """Remember the sender if it is new. Raises NotAdmitted."""
+        self.versions.check(envelope.sender)
         if not self._admission.admits(envelope, expected):
             await self._admission.remember(envelope)
             self._admission.admits(envelope, expected)

@@ -15,6 +15,7 @@ from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
 from raftd.scheduler.promise import Promise
+from raftd.state_machine.replay import is_known
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
 Answer = Promise[ForwardResponse | None]
@@ -47,6 +48,7 @@ class Forwarding:
         self._raft = core.raft
         self._state = core.state
         self._entry_bytes = core.settings.entry_bytes
+        self._machine = core.machine
         self._term = 0
         self._last: dict[str, _Batch] = {}
         """The last batch that each node has sent in this term."""
@@ -74,6 +76,8 @@ class Forwarding:
         if any(len(payload) > self._entry_bytes for payload in request.commands):
             limit = f"at most {self._entry_bytes} bytes (entry_bytes)"
             return Promise.failed(Refused(f"the leader accepts commands of {limit}"))
+        if not all(is_known(self._machine, payload) for payload in request.commands):
+            return Promise.failed(Refused("the leader does not know the format of this command"))
         try:
             first, _ = self._raft.propose(request.commands)
         except algorithm.Busy as error:

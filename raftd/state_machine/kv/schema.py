@@ -20,7 +20,9 @@ and the deletions. So it takes one look at the events since the last time.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+
+from raftd.state_machine import features
 
 _POSITION_BITS = 16
 _POSITIONS = (1 << _POSITION_BITS) - 1
@@ -44,6 +46,20 @@ TABLES: Mapping[str, str] = {
     " ttl_ms INTEGER NOT NULL, age_ms INTEGER NOT NULL, closed TEXT NOT NULL, node TEXT NOT NULL,"
     " uid INTEGER NOT NULL, keys INTEGER NOT NULL) STRICT",
 }
+
+# If the history begins with a key of the first release (uid -1), that release may have deleted keys
+# afterwards without leaving events. So the history is complete only from the next event on.
+_TRIM_FIRST_RELEASE = f"""
+UPDATE trimmed SET revision = ifnull(
+  (SELECT (min(id) >> {_POSITION_BITS}) - 1 FROM events
+    WHERE id > (revision << {_POSITION_BITS}) + 1),
+  (SELECT last_applied_index FROM position)
+) WHERE (SELECT uid = -1 AND node = '' FROM events WHERE id = (revision << {_POSITION_BITS}) + 1)
+"""  # noqa: S608
+UPGRADES: Mapping[int, Sequence[str]] = {
+    features.RELEASE_0_2: (_TRIM_FIRST_RELEASE,),
+}
+"""What each feature level changes. TABLES stays as it was released."""
 
 
 def event_id(revision: int, position: int) -> int:

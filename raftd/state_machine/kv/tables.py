@@ -7,9 +7,10 @@ raftd.state_machine.tables explains how the SQLite file uses this class, and whi
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
-from typing import ClassVar, assert_never
+from collections.abc import Mapping, Sequence
+from typing import ClassVar, assert_never, get_args
 
+from raftd.state_machine.features import unknown_command
 from raftd.state_machine.kv import describe, leases, locks, reading, schema, transactions
 from raftd.state_machine.kv.changes import Changes, TooMuch
 from raftd.state_machine.kv.commands import (
@@ -18,6 +19,7 @@ from raftd.state_machine.kv.commands import (
     Delete,
     Get,
     Invalid,
+    Operation,
     Put,
     Range,
     Refused,
@@ -43,11 +45,13 @@ from raftd.state_machine.kv.queries import (
 from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES
 from raftd.state_machine.state_machine import Committed
 
+_TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
 _GET = encode(Get(b""))[1:2]
 _QUICK_PAST = encode(Past(True, ()))[1:3]
 
 
 class KeyValueTables:
+    upgrades: ClassVar[Mapping[int, Sequence[str]]] = schema.UPGRADES
     schema: ClassVar[Mapping[str, str]] = schema.TABLES
 
     def __init__(self) -> None:
@@ -55,7 +59,15 @@ class KeyValueTables:
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         """Returns an encoded `Result`."""
+        if entry.is_first_release:
+            from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
+
+            return entries.apply(cursor, entry.index, entry.body or b"")
         return encode(self._apply(cursor, entry))
+
+    def knows(self, body: bytes) -> bool:
+        """In msgpack, a command begins with the byte of a short array, and then its tag."""
+        return body[1:2] in _TAGS and 0x90 < body[0] <= 0x9F
 
     def query(self, cursor: sqlite3.Cursor, query: bytes, applied_index: int) -> bytes:
         """`query` is an encoded `Query`. Returns an encoded `Answer`."""
@@ -102,6 +114,8 @@ class KeyValueTables:
         try:
             command: Command = decode_command(entry.body)
         except (ValueError, RecursionError):
+            if not self.knows(entry.body):
+                raise unknown_command(entry.index, entry.body) from None
             # Not the error's text, because it depends on the version of msgspec.
             return Invalid("this is not a command of the key-value store")
         try:

@@ -71,19 +71,13 @@ def test_entries_without_a_command_advance_the_index(store: SqliteState) -> None
 
 
 BAD_COMMANDS = [
-    b"",
-    b"\xc1",
-    b"\x00",
-    b"\xff" * 100,
-    b"\x91" * 100_000,
+    b"\x93\x06\x90\x91" * 25_000,
     msgspec.msgpack.encode([1, b"key"]),
     msgspec.msgpack.encode([1, "key", b"value"]),
-    msgspec.msgpack.encode([9, b"key", b"value"]),
     msgspec.msgpack.encode([1, b"key", b"value", 1.0]),
     msgspec.msgpack.encode([1, b"key", b"value", True]),
     commands.encode(commands.Get(b"key")),
     commands.encode(commands.DeletePrefix(b"key")),
-    msgspec.msgpack.encode({"key": b"key"}),
     b"\x93\x01\xc6\xff\xff\xff\xffx",
     commands.encode(Put(b"", b"value")),
     commands.encode(Put(b"x" * (MAX_KEY_BYTES + 1), b"value")),

@@ -1,0 +1,49 @@
+"""Looks at the formats in a data directory before the node opens it: `prepare`."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+from raftd.state_machine import database
+from raftd.state_machine.features import NotSupported
+from raftd.state_machine.formats import FIRST_RELEASE
+from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.storage import snapshots
+from raftd.storage.directory import Directory
+from raftd.storage.errors import storage_errors
+from raftd.storage.files import REAL_FILES
+
+
+def prepare(path: Path, name: str) -> None:
+    """Refuse a state or snapshot of an unknown format before anything changes, and migrate what an
+    earlier release has left. Raises NotSupported, Diverged, and what `Disk.open` does."""
+    with (
+        storage_errors("open", path, full_passes=True),
+        closing(Directory(REAL_FILES, path)) as directory,
+    ):
+        document = directory.load(name)
+        state = database.format_of(path / "state" / "kv.db", KeyValueTables())
+        if document is None or document.lost is not None:
+            return
+        snapshot = _format_of_snapshot(directory.snapshots)
+        if snapshot is not None and snapshot > document.format:  # the state is about to get it
+            directory.store(msgspec.structs.replace(document, format=snapshot))
+    if state == FIRST_RELEASE or not document.migrated:
+        from raftd.offline.migration import migrate  # noqa: PLC0415 - once for each directory
+
+        migrate(path)
+
+
+def _format_of_snapshot(directory: Path) -> int | None:
+    names = snapshots.names_in(REAL_FILES, directory) if directory.is_dir() else []
+    if not names:
+        return None
+    file = directory / snapshots.file_name(*names[-1], "snap")
+    try:
+        return database.format_of(file, KeyValueTables())
+    except NotSupported:
+        snapshots.verified(REAL_FILES, directory, *names[-1])  # it may be damage after all
+        raise

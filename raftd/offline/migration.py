@@ -1,0 +1,167 @@
+"""Prepares a data directory that 0.1.0 has used last, before the node opens it: `migrate`.
+
+Log and snapshot stay as they are, because raftd reads those of both releases. A state of the first
+release is rebuilt from them: that release never synced it, so it cannot be trusted after a crash.
+Commands that a release has skipped (origin.py) are put behind a snapshot, so that neither this node
+nor a follower ever applies them.
+
+Every step can be repeated, and `origin.examine` decides the same after each. So after a crash or a
+full disk, the next start continues.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import time
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+import raftd
+from raftd.node.applying import restoring
+from raftd.offline import founding, offline, origin
+from raftd.offline.origin import Skipped
+from raftd.offline.stopped import Stopped
+from raftd.raft.state import SnapshotMetadata
+from raftd.state_machine import database, errors, formats
+from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.state_machine.replay import Read, replay
+from raftd.state_machine.sqlite import SqliteState
+from raftd.storage import backup
+from raftd.storage.errors import storage_errors
+from raftd.storage.files import PRIVATE, REAL_FILES
+from raftd.storage.opening import Found
+
+log = logging.getLogger("raftd.storage")
+
+KEPT = "skipped-commands"
+"""The directory for a copy of a log with skipped commands, and a backup of their keys."""
+KEYS = "keys.backup"
+
+
+def migrate(path: Path) -> None:
+    """Raises what `Disk.open` does, NotSupported and Diverged."""
+    with (
+        Stopped(REAL_FILES, path, offline.last_applied) as stopped,
+        storage_errors("migrate", path, full_passes=True),
+    ):
+        found = stopped.load()
+        with stopped.log(found) as entries:
+            _Migration(stopped, found, entries.read).run()
+
+
+class _Migration:
+    def __init__(self, stopped: Stopped, found: Found, read: Read) -> None:
+        self._stopped = stopped
+        self._found = found
+        self._read = read
+        self._origin = origin.examine(found, read)
+        self._state = stopped.path / "state" / "kv.db"
+        self._is_old = database.format_of(self._state, KeyValueTables()) == formats.FIRST_RELEASE
+        self._rebuilds = self._is_old or self._origin.first_release
+
+    def run(self) -> None:
+        if (skipped := self._origin.skipped) is not None:
+            self._keep(skipped)
+            if self._found.snapshot.last_included_index < skipped.last:
+                self._take_snapshot(max(self._origin.applied, skipped.last))
+        # After the mark, a state in today's format is trusted. Before it, an old one is evidence.
+        if self._rebuilds and not self._is_old:
+            errors.remove(self._state)
+        self._mark()
+        if self._rebuilds:
+            log.info("rebuilding %s from the snapshot and log of raftd 0.1.0", self._state)
+            errors.remove(self._state)
+            with closing(SqliteState(self._state.parent)) as machine:
+                self._advance(machine, self._origin.applied)
+
+    def _mark(self) -> None:
+        document = self._found.document
+        if not document.migrated:
+            first_release = self._origin.first_release
+            marked = msgspec.structs.replace(document, migrated=True, first_release=first_release)
+            self._stopped.directory.store(marked)
+
+    def _advance(self, machine: SqliteState, index: int) -> None:
+        file, in_snapshot = self._found.snapshot_file, self._found.snapshot.last_included_index
+        if file is not None and machine.last_applied < in_snapshot:
+            restoring.restore(machine, file, in_snapshot)
+
+        def limit_write_ahead_log(_: int) -> None:
+            if machine.wants_checkpoint:
+                machine.checkpoint(alone=True)
+
+        replay(machine, self._origin.reader(self._read), index, limit_write_ahead_log)
+
+    def _take_snapshot(self, index: int) -> None:
+        snapshots = self._found.snapshots
+        machine = SqliteState(self._state.parent, durable=not self._rebuilds)
+        with closing(machine), self._stopped.temporary(self._found) as path:
+            self._advance(machine, index)
+            machine.snapshot(path)
+            snapshots.adopt(path, snapshots.sync(path, self._describe(machine)))
+
+    def _describe(self, machine: SqliteState) -> SnapshotMetadata:
+        members = self._found.snapshot.configuration
+        for index, configuration in self._found.recovery.log.configurations:
+            members = configuration if index <= machine.last_applied else members
+        return SnapshotMetadata(machine.last_applied, machine.last_applied_term, members)
+
+    def _keep(self, skipped: Skipped) -> None:
+        kept = self._stopped.path / KEPT
+        if not kept.exists():
+            partial = kept.with_suffix(".tmp")
+            shutil.rmtree(partial, ignore_errors=True)
+            try:
+                self._fill(partial, skipped)
+                partial.rename(kept)
+            finally:
+                shutil.rmtree(partial, ignore_errors=True)
+        errors.sync(self._stopped.path)
+        how = f"`raftd inspect {kept} --entries 1-{skipped.last}` lists them"
+        if (kept / KEYS).exists():
+            how = f"to recover their keys, run `raftd restore {kept / KEYS}` for a spare node"
+        log.warning(
+            "raftd 0.1.0 has skipped commands of another 0.1.0 up to entry %d, and their changes"
+            " are not in the store. %s has a copy of that log; %s (see upgrade.md)",
+            skipped.last,
+            kept,
+            how,
+        )
+
+    def _fill(self, target: Path, skipped: Skipped) -> None:
+        """Copy enough of the directory for `raftd inspect`."""
+        source = self._stopped.path
+        for directory in (target, target / "wal", target / "snapshots"):
+            directory.mkdir(PRIVATE)
+        files = [source / name for name in ("node-id", "hard-state", "peers")]
+        files += [segment.path for segment in self._found.recovery.segments]
+        if (snapshot := self._found.snapshot_file) is not None:
+            files += [snapshot, snapshot.with_suffix(".meta")]
+        for file in files:
+            shutil.copy(file, target / file.relative_to(source))
+        if skipped.of_first_release and self._found.first_index == 1:
+            self._back_up_keys(target / KEYS, skipped.last)
+        for path in (*target.rglob("*"), target):
+            errors.sync(path)
+
+    def _back_up_keys(self, file: Path, last: int) -> None:
+        """Write a backup of the state that the first release had after entry `last`."""
+        identity = self._found.document.identity
+        machine = SqliteState(self._state.parent, durable=False)
+        with closing(machine), self._stopped.temporary(self._found) as snapshot:
+            replay(machine, Skipped(False, last).reader(self._read), last)
+            machine.snapshot(snapshot)
+            about = backup.Backup(
+                identity.cluster_id.hex(),
+                last,
+                machine.last_applied_term,
+                dict(self._describe(machine).configuration.addresses),
+                identity.name,
+                raftd.__version__,
+                time.time_ns() // 1_000_000,
+            )
+            with backup.create(file) as target:
+                founding.write_backup(REAL_FILES, snapshot, target, about)
