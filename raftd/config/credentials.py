@@ -1,8 +1,8 @@
 """The certificates for TLS between nodes: `load` reads and checks the PEM files (RFC 7468).
 
 Each member has a certificate from the cluster's own authority. It contains the name of the member,
-not its address: in the subjectAltName, which the connecting node checks, and as common name, which
-the other node checks. So one certificate works for both ends.
+not its address: as common name, and in the subjectAltName, which nodes of raftd 0.1 check when they
+connect. One certificate works for both ends.
 """
 
 from __future__ import annotations
@@ -14,9 +14,10 @@ import ssl
 import stat
 import time
 from pathlib import Path
-from typing import cast
 
 import msgspec
+
+from raftd.config import x509
 
 _UNTIMELY = {9, 10, 11, 12}
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED, and the same for a revocation list."""
@@ -46,18 +47,17 @@ class TlsFiles(msgspec.Struct, frozen=True):
 
 
 class Credentials(msgspec.Struct, frozen=True):
-    """The contents of the files, and `client`, a context for connections by Python itself.
+    """The contents of the files.
 
     `file` contains the certificate, which ends at `expires` (Unix seconds). `untimely` says why it
     is not valid now, if that is so; a wrong clock may be the reason. `revoked` is the authority's
-    list of revoked certificates: when it has expired, nng's TLS rejects every certificate. `name`
+    list of revoked certificates: when it has expired, its certificates are all rejected. `name`
     is that of the node.
     """
 
     authority: str
     certificate: str
     key: str
-    client: ssl.SSLContext
     file: Path
     expires: float = math.inf
     untimely: str = ""
@@ -113,9 +113,7 @@ def load(files: TlsFiles, name: str) -> Credentials:
     if revoked is not None:
         for context in (server, client):
             _refuse_revoked(context, files.crl_file)
-    own = Credentials(
-        authority, certificate, key, client, files.cert_file, revoked=revoked, name=name
-    )
+    own = Credentials(authority, certificate, key, files.cert_file, revoked=revoked, name=name)
     try:
         expires = _expiry(server, client, name)
     except ssl.SSLCertVerificationError as error:
@@ -208,8 +206,7 @@ def _expiry(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> float:
     """
     certificate = shake_hands(server, client, name).getpeercert()
     assert certificate is not None
-    subject = cast("tuple[tuple[tuple[str, str], ...], ...]", certificate["subject"])
-    common_names = [value for part in subject for key, value in part if key == "commonName"]
+    common_names = x509.common_names(certificate)
     if common_names != [name]:
         raise _OtherName(", ".join(common_names))
     return float(ssl.cert_time_to_seconds(str(certificate["notAfter"])))

@@ -8,15 +8,12 @@ list before it is sent.
 
 from __future__ import annotations
 
-import binascii
-import os
 import re
 import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import msgspec
 
+from raftd.config import x509
 from raftd.config.credentials import Credentials, CredentialsError, shake_hands
 
 MAX_BYTES = 32 << 10
@@ -25,26 +22,32 @@ does each piece of a snapshot that is sent."""
 REVOKED = "certificate revoked"
 """OpenSSL's text."""
 _PEM = re.compile(r"\s*-----BEGIN X509 CRL-----([\w+/=\s]+)-----END X509 CRL-----\s*", re.ASCII)
-_TIME = rb"(?:\x17\x0d(\d{12})Z|\x18\x0f(\d{14})Z)"
-_TIMES = re.compile(_TIME + _TIME)
-"""The time when a list was made, then the time when it expires. Two-digit years are 20xx."""
 _ENDLESS = "99991231235959"
 _NO_LIST = (
     "this is not a list of revoked certificates: `raftd certificates --revoke` makes one, crl.pem"
 )
 
 
+def read(revoked: str) -> list[x509.RevocationList]:
+    """All lists in a text in PEM form. Raises CredentialsError."""
+    try:
+        return [x509.revocation_list(each) for each in x509.blocks(revoked, "X509 CRL")]
+    except ValueError as error:
+        raise CredentialsError(_NO_LIST) from error
+
+
 def newest(own: Credentials, revoked: str) -> Credentials:
     """Use the list `revoked` if it is newer than that of `own`. Raises CredentialsError."""
     if own.revoked is not None and _age(revoked) <= _age(own.revoked):
         return own
-    _refuse(own.client, revoked)
+    if not read(revoked):
+        raise CredentialsError(_NO_LIST)
     return msgspec.structs.replace(own, revoked=revoked)
 
 
-def check(own: Credentials, revoked: str) -> ssl.SSLContext:
-    """Test a list with the certificate of this node. Returns a context that rejects the revoked
-    certificates. Raises CredentialsError if the list is unusable or would cut off this node."""
+def check(own: Credentials, revoked: str) -> None:
+    """Test a list with the certificate of this node. Raises CredentialsError if the list is
+    unusable or would cut off this node."""
     made, end = _times(revoked)
     if not made:
         raise CredentialsError(_NO_LIST)
@@ -68,7 +71,6 @@ def check(own: Credentials, revoked: str) -> ssl.SSLContext:
             f"nodes cannot use the list ({error.verify_message}): make it where the ca.key of this"
             " cluster is"
         ) from error
-    return client
 
 
 def cuts_off(name: str) -> str:
@@ -81,28 +83,14 @@ def _refusing(protocol: int, own: Credentials, revoked: str) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=own.authority)
-    with _as_file(f"{own.certificate}\n{own.key}") as chain:
-        context.load_cert_chain(chain)
-    _refuse(context, revoked)
-    return context
-
-
-def _refuse(context: ssl.SSLContext, revoked: str) -> None:
+    x509.load_key(context, own.certificate, own.key)
     try:
-        with _as_file(revoked) as file:
+        with x509.as_file(revoked) as file:
             context.load_verify_locations(file)
     except ssl.SSLError as error:
         raise CredentialsError(_NO_LIST) from error
     context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-
-
-@contextmanager
-def _as_file(text: str) -> Iterator[str]:
-    """The path of a file in memory, because Python's ssl reads keys and lists only from files."""
-    with os.fdopen(os.memfd_create("pem"), "w") as file:
-        file.write(text)
-        file.flush()
-        yield f"/proc/self/fd/{file.fileno()}"
+    return context
 
 
 def _age(revoked: str) -> tuple[str, int]:
@@ -112,12 +100,8 @@ def _age(revoked: str) -> tuple[str, int]:
 
 def _times(revoked: str) -> tuple[str, str]:
     """When the list was made and when it expires, as YYYYMMDDHHMMSS. Empty if it does not say."""
-    form = _PEM.fullmatch(revoked)
     try:
-        found = _TIMES.search(binascii.a2b_base64(form[1])) if form is not None else None
-    except binascii.Error:
-        found = None
-    if found is None:
+        (only,) = read(revoked) if _PEM.fullmatch(revoked) else []
+    except (CredentialsError, ValueError):
         return "", ""
-    made, made_long, end, end_long = ((part or b"").decode() for part in found.groups())
-    return made_long or f"20{made}", end_long or f"20{end}"
+    return only.made, only.expires

@@ -15,19 +15,15 @@ import threading
 
 import msgspec
 import pynng
-
-from raftd.transport import tls
+from pynng import lib
 
 log = logging.getLogger("raftd.transport")
 
 
 class Connection(msgspec.Struct, frozen=True):
-    """`name` is from the certificate that the other end has shown, if any. `address` is that of the
-    other end, as nng writes it."""
-
     pipe: pynng.Pipe
-    name: str | None
-    address: str
+    listener: int
+    """nng's number of the listener that has accepted it."""
 
 
 class Connections:
@@ -46,21 +42,14 @@ class Connections:
     def __len__(self) -> int:
         return len(self._pipes)
 
-    def addresses(self) -> set[str]:
-        """The addresses of the other ends."""
+    def used(self, pipe_id: int) -> int:
+        """Record that something has just arrived over this connection. Returns the number of its
+        listener, or 0 if it has ended."""
         with self._lock:
-            return {known.address for known in self._pipes.values()}
-
-    def used(self, pipe_id: int) -> None:
-        """Record that something has just arrived over this connection."""
-        with self._lock:
-            if (known := self._pipes.pop(pipe_id, None)) is not None:
-                self._pipes[pipe_id] = known
-
-    def name_of(self, pipe_id: int) -> str | None:
-        """The name in the other end's certificate. None if it showed none or has disconnected."""
-        with self._lock:
-            return self._pipes[pipe_id].name if pipe_id in self._pipes else None
+            if (known := self._pipes.pop(pipe_id, None)) is None:
+                return 0
+            self._pipes[pipe_id] = known
+            return known.listener
 
     def close(self, pipe_id: int) -> None:
         with self._lock:
@@ -69,10 +58,7 @@ class Connections:
             _close(known.pipe)
 
     def _added(self, pipe: pynng.Pipe) -> None:
-        address = ""
-        with contextlib.suppress(pynng.NNGException):  # already closed
-            address = str(pipe.remote_address)
-        added = Connection(pipe, tls.name_at(pipe), address)
+        added = Connection(pipe, lib.nng_listener_id(lib.nng_pipe_listener(pipe.pipe)))
         with self._lock:
             self._pipes[pipe.id] = added
             if len(self._pipes) <= self._limit:

@@ -1,6 +1,6 @@
 """`Peer`: calls one other node, with one Req0 socket and a context for each call in progress.
 
-nng connects by itself, and again after a connection is lost. But this module handles three things:
+Its dialer connects, and again after a connection is lost. This module handles three more things:
 * Without a connection, nng would keep a request and might send it much later. Here it fails at
   once.
 * If packets disappear, TCP takes many minutes to notice, also while it connects. So when calls time
@@ -13,20 +13,18 @@ nng connects by itself, and again after a connection is lost. But this module ha
 from __future__ import annotations
 
 import logging
-import ssl
 
 import pynng
 import trio
 
-from raftd.config.credentials import Credentials
-from raftd.config.revocation import REVOKED
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler, Timer
-from raftd.transport import tls
-from raftd.transport.connections import Connections
 from raftd.transport.contexts import Context
-from raftd.transport.trial import trouble_with
-from raftd.wire.address import IPC, AddressError, parse
+from raftd.transport.dialers import Dialer, PlainDialer, TlsDialer
+from raftd.transport.errors import Unreachable
+from raftd.transport.hosts import Host
+from raftd.transport.tls import Tls
+from raftd.wire.address import AddressError, parse
 
 log = logging.getLogger("raftd.transport")
 
@@ -37,27 +35,16 @@ PACE = 64 << 10
 SLOWEST = 4 << 10
 """The same, after large requests have failed again and again although there is a connection."""
 PATIENCE = (1.0, 6.0)
-"""Seconds for the first attempt to connect, and the maximum: a name server may need more than 5."""
+"""Seconds for the first attempt to connect, and the maximum."""
 RECONNECT_MS = (20, 500)
 """nng's first and longest pause after a refused attempt to connect."""
 _IDLE_LIMIT = 8
-_NO_CREDENTIALS = "it accepts only encrypted connections, and this node has no [tls]"
 _PLAINTEXT = (
     "its address is not encrypted; give it a tls+tcp:// address, or set allow_plaintext = true on"
     " this node"
 )
-_CONNECTIONS = 4
-"""One connection, and others that are about to close."""
 _ROUTING_BYTES = 64
 """Room for nng's own request header, which counts as part of a message."""
-
-
-class Unreachable(Exception):
-    """There was no response; the message says why. If `sent` is False, the request never left."""
-
-    def __init__(self, reason: str, *, sent: bool = True) -> None:
-        super().__init__(reason)
-        self.sent = sent
 
 
 class CallSlot:
@@ -117,7 +104,7 @@ class CallSlot:
 
 class Peer:
     """Calls the node at `address`, a URL like tcp://192.0.2.7:7001. Messages mention its `name`,
-    and with tls+tcp:// the certificate there must contain it."""
+    and with tls+tcp:// the certificate there must be that member's."""
 
     def __init__(
         self,
@@ -125,10 +112,12 @@ class Peer:
         address: str,
         max_message_bytes: int,
         scheduler: Scheduler,
-        credentials: Credentials | None = None,
+        tls: Tls,
         *,
         allow_plaintext: bool = False,
+        host: Host | None = None,
     ) -> None:
+        """`host` is that of another connection to this peer, which knows its IP addresses."""
         self.address = address
         self.who = f"{name} ({address})"
         self._max_message_bytes = max_message_bytes
@@ -139,32 +128,37 @@ class Peer:
             reconnect_time_min=RECONNECT_MS[0],
             reconnect_time_max=RECONNECT_MS[1],
         )
-        self._name = name
-        self._credentials = credentials
-        self._is_encrypted = address.startswith(tls.SCHEME)
+        self.dialer: Dialer | None = None
         self._forbidden: str | None = None
-        """Why this node must not connect to the peer."""
-        if self._is_encrypted and credentials is None:
-            self._forbidden = _NO_CREDENTIALS
-        elif not (allow_plaintext or address.startswith((tls.SCHEME, IPC))):
-            self._forbidden = _PLAINTEXT
-        if self._is_encrypted and credentials is not None:
-            self._socket.tls_config = tls.dialling(credentials, name)
-        self.trouble = self._forbidden
-        """Why there is no connection, if that is known."""
-        self._said_trouble = False
-        self._connections = Connections(self._socket, _CONNECTIONS)
+        """Why there is no dialer."""
+        try:
+            host = host or Host(scheduler, parse(address))
+        except AddressError:
+            self._forbidden = "it has an invalid address"
+        else:
+            if host.address.is_encrypted:
+                self.dialer = TlsDialer(scheduler, self._socket, host, tls, name)
+            elif allow_plaintext or not host.address.is_plaintext:
+                self.dialer = PlainDialer(scheduler, self._socket, host)
+            else:
+                self._forbidden = _PLAINTEXT
+        self._said: str | None = None
         self._idle: list[CallSlot] = []
         self._busy: set[CallSlot] = set()
         self.under_way = 0
         """Bytes of the requests that have no response yet."""
-        self._dialer: pynng.Dialer | None = None
-        self._dialed = 0.0
+        self._dialed = trio.current_time()
         self._patience = PATIENCE[0]
         self._pace = PACE
         self._unanswered_since: float | None = None
         self._closed = False
-        self._dial()
+
+    @property
+    def trouble(self) -> str | None:
+        """Why there is no connection, if that is known."""
+        if self.dialer is None:
+            return self._forbidden
+        return None if self.dialer.is_connected else self.dialer.trouble
 
     def call(self, request: bytes, timeout: float, *, bulk: bool = False) -> Promise[bytes]:
         """Send a request and return the response. Fails with Unreachable, at the latest after
@@ -179,7 +173,10 @@ class Peer:
         self.under_way += len(request)
         if bulk:
             timeout += self.under_way / self._pace
-        return slot.call(request, timeout, bulk=bulk)
+        promise = slot.call(request, timeout, bulk=bulk)
+        if self.dialer is not None and self.dialer.link is not None:
+            self.dialer.link.flush()
+        return promise
 
     def answered(self, slot: CallSlot) -> None:
         self._unanswered_since = None
@@ -208,37 +205,26 @@ class Peer:
 
     async def look_for_trouble(self) -> None:
         """If there is no connection, find out why, and log it."""
-        if self._forbidden is not None:
-            if not self._said_trouble:
-                log.warning("cannot connect to %s: %s", self.who, self._forbidden)
-            self._said_trouble = True
-            return
-        if self._connections:
-            if self._said_trouble:
+        if self.dialer is not None:
+            await self.dialer.diagnose()
+            if self.dialer.is_connected and self._said is not None:
                 log.info("connected to %s again", self.who)
-            self._said_trouble = False
-            self.trouble = None
-            return
-        try:
-            where = parse(self.address)
-        except AddressError:
-            return  # `refusal` reports this
-        client = self._credentials.client if self._credentials and self._is_encrypted else None
-        trouble = await trouble_with(where, client, self._name)
-        if trouble is not None and trouble != self.trouble and not self._connections:
-            log.warning("cannot connect to %s: %s", self.who, trouble)
-            self._said_trouble = True
-        self.trouble = trouble
+                self._said = None
+        if self.trouble not in {None, self._said} and not self._closed:
+            self._said = self.trouble
+            log.warning("cannot connect to %s: %s", self.who, self._said)
 
-    async def is_revoked(self, client: ssl.SSLContext) -> bool:
-        """True if `client` rejects the peer's certificate as revoked; False if it shows none."""
-        if not self._is_encrypted:
-            return False
-        try:
-            trouble = await trouble_with(parse(self.address), client, self._name)
-        except AddressError:
-            return False
-        return trouble is not None and trouble.endswith(REVOKED)
+    def review(self, tls: Tls) -> None:
+        """Keys or trust have changed: connect again, unless the connection is still acceptable."""
+        if not isinstance(self.dialer, TlsDialer):
+            return
+        link = self.dialer.link
+        if link is not None and not tls.accepts(link.session):
+            link.close()
+            for slot in list(self._busy):  # a response that has just arrived must not count
+                slot.end()
+        if link is None or not link.is_open:
+            self._dial()
 
     def close(self) -> None:
         """Calls in progress fail."""
@@ -247,7 +233,7 @@ class Peer:
             self._idle.pop().close()
         for slot in list(self._busy):
             slot.end()
-        self._socket.close()
+        (self.dialer or self._socket).close()
 
     def _ended(self, slot: CallSlot) -> None:
         if slot in self._busy:
@@ -258,11 +244,9 @@ class Peer:
         """Why a request cannot be sent now, or None if it can."""
         if len(request) > self._max_message_bytes:
             return f"a message of {len(request)} bytes is too large for {self.who}"
-        if self._forbidden is not None:
-            return f"{self.who}: {self.trouble}"
-        if self._dialer is None:
-            return f"{self.who} has an invalid address"
-        if not self._connections:
+        if self.dialer is None:
+            return f"{self.who}: {self._forbidden}"
+        if not self.dialer.is_connected:
             if trio.current_time() - self._dialed > self._patience:
                 self._patience = min(2 * self._patience, PATIENCE[1])
                 self._pace = PACE  # the peer is not slow, it is away
@@ -271,16 +255,7 @@ class Peer:
         return None
 
     def _dial(self) -> None:
-        if self._closed or self._forbidden is not None:
-            return
-        if self._dialer is not None:
-            self._dialer.close()
-            self._dialer = None
         self._dialed = trio.current_time()
         self._unanswered_since = None
-        try:
-            # Never block: connecting to an unreachable peer would stop the event loop. nng looks up
-            # host names in its own threads.
-            self._dialer = self._socket.dial(self.address, block=False)
-        except pynng.NNGException as error:
-            log.warning("cannot connect to %s: %s", self.who, str(error).lower())
+        if self.dialer is not None:
+            self.dialer.redial()

@@ -1,8 +1,9 @@
 """`Server`: answers the requests of other nodes, with one Rep0 socket and several contexts.
 
 Each request goes to a handler, and what the handler returns is sent back. nng itself closes a
-connection that does not use its protocol or that announces too large a message. Connections that do
-not accept their responses are closed here.
+connection that does not use its protocol or that announces too large a message, and a tcp://
+connection that has not greeted after 10 seconds. Connections that do not accept their responses are
+closed here.
 """
 
 from __future__ import annotations
@@ -16,19 +17,23 @@ import trio
 from pynng import lib
 from pynng.exceptions import check_err
 
-from raftd.config.credentials import Credentials
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler, Timer
-from raftd.transport import tls
+from raftd.transport.acceptor import Acceptor
 from raftd.transport.connections import Connections
 from raftd.transport.contexts import Context
+from raftd.transport.errors import CannotListen
+from raftd.transport.guests import Guests
+from raftd.transport.link import Link
+from raftd.transport.listening import Listen, Listening, Stop, in_use, listen_address
+from raftd.transport.tls import Tls
 from raftd.transport.trust import Certified
-from raftd.wire import address as addresses
+from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
 
 Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
-"""Takes a request, and the name in the sender's certificate if any. Returns the response."""
+"""Takes a request, and its sender if the connection is encrypted. Returns the response."""
 
 MAX_CONNECTIONS = 256
 """Far more than the members need, and far fewer than the files that a process may open."""
@@ -41,14 +46,6 @@ _ROUTING_BYTES = 64
 """Room for nng's own request header, which counts as part of a message."""
 
 
-class CannotListen(Exception):
-    """The address cannot be listened on; the message says why."""
-
-
-class AddressInUse(CannotListen):
-    """Another program listens on this address."""
-
-
 class Receiver:
     """An nng context that receives one request at a time and sends the response."""
 
@@ -57,6 +54,7 @@ class Receiver:
         self._handler = handler
         self._context = Context(server.scheduler, socket, self._received, self._failed)
         self._pipe_id = 0
+        self._link: Link | None = None
         self._deadline = 0.0
         self._pause = 0.0
         self._timer = Timer(bool)
@@ -94,13 +92,16 @@ class Receiver:
 
     def _received(self, request: bytes, pipe_id: int) -> None:
         self._pipe_id = pipe_id
-        self._server.connections.used(pipe_id)
-        name = self._server.sender_by(pipe_id)
-        if name == "":
-            self._context.receive()
-            return
+        listener = self._server.connections.used(pipe_id)
+        sender = None
+        if (links := self._server.links) is not None:
+            link = self._link = links.get(listener)
+            if link is None or not link.is_open:  # its certificate may no longer be trusted
+                self._context.receive()
+                return
+            sender = link.session.other
         try:
-            promise = self._handler(request, None if name is None else Certified(name))
+            promise = self._handler(request, sender)
         except Exception as error:
             promise = Promise.failed(error)
         promise.when_done(self._answer)
@@ -119,7 +120,10 @@ class Receiver:
             )
             answer = None
         try:
-            if answer is not None and not self._context.send(answer):
+            has_left = answer is None or self._context.send(answer)
+            if self._link is not None:
+                self._link.flush()
+            if not has_left:
                 self._deadline = trio.current_time() + ANSWER_TIMEOUT
                 self._wait(PAUSES[0])
                 return
@@ -142,52 +146,45 @@ class Server:
         self.max_message_bytes = max_message_bytes
         self._socket = pynng.Rep0(recv_max_size=max_message_bytes + _ROUTING_BYTES)
         self.connections = Connections(self._socket, max_connections)
-        self._listener: pynng.Listener | None = None
-        self._is_encrypted = False
+        self.links: dict[int, Link] | None = None
+        """The encrypted connections, by their numbers. None without TLS."""
+        self._listening: Listening | None = None
         self._receivers: list[Receiver] = []
 
-    async def listen(self, address: str, credentials: Credentials | None) -> str:
-        """Listen on `address` and return it; port 0 is replaced by the port that was free.
+    @property
+    def problem(self) -> str | None:
+        """Why other nodes cannot connect."""
+        return None if self._listening is None or self.connections else self._listening.problem
 
-        If the server already listens, it first closes that listener and its connections. Raises
-        AddressInUse, CannotListen.
-        """
-        if self._listener is not None:
-            self._listener.close()
-            self._listener = None
+    async def listen(self, nursery: trio.Nursery, url: str, tls: Tls, guests: Guests) -> str:
+        """Listen on `url`, now or when the host has that address. Returns it, with the port that
+        was free in place of 0. `nursery` must end before `close`. Raises CannotListen."""
+        address = listen_address(url)
+        if address.path:
+            self._keep_private(Path(address.path))
+            self._listen_plainly(address)
+            return url
+        listen: Listen = self._listen_plainly
+        if address.is_encrypted:
+            acceptor = Acceptor(self.scheduler, nursery, self._socket, tls, guests)
+            self.links, listen = acceptor.links, acceptor.listen
+        self._listening = Listening(self.scheduler, address, listen)
+        await self._listening.update()
+        nursery.start_soon(self._listening.keep)
+        return str(self._listening.address)
+
+    def _listen_plainly(self, address: Address) -> tuple[Stop, int]:
         try:
-            if address.startswith(tls.SCHEME):
-                assert credentials is not None, "the configuration ensures this"
-                self._socket.tls_config = tls.listening(credentials)
-                self._is_encrypted = True
-            if address.startswith(addresses.IPC):
-                self._keep_private(address)
-            # In a thread, because a host name is looked up.
-            listener = await trio.to_thread.run_sync(self._socket.listen, address)
+            listener = self._socket.listen(str(address))
         except pynng.AddressInUse as error:
-            raise AddressInUse(
-                f"cannot listen on {address}: it is in use by another program; stop that, or set"
-                " another `listen` address"
-            ) from error
-        except pynng.AddressInvalid as error:
-            raise CannotListen(
-                f"cannot listen on {address}: this host has no such address, or cannot resolve the"
-                " name; correct `listen`"
-            ) from error
-        except pynng.TryAgain as error:
-            raise CannotListen(
-                f"cannot listen on {address}: the name cannot be resolved now; check DNS, or use an"
-                " IP address"
-            ) from error
+            raise in_use(address) from error
         except pynng.NNGException as error:
             raise CannotListen(f"cannot listen on {address}: {str(error).lower()}") from error
-        self._listener = listener
-        return str(listener.url)
+        return listener.close, listen_address(listener.url).port
 
-    def _keep_private(self, address: str) -> None:
+    def _keep_private(self, path: Path) -> None:
         """Let only this user open the socket. nng replaces a socket on which nobody answers, but it
         would also replace any other file. Raises CannotListen."""
-        path = Path(address.removeprefix(addresses.IPC))
         if path.exists() and not path.is_socket():
             raise CannotListen(f"cannot listen on {path}: this file is not a socket; move it away")
         check_err(lib.nng_socket_set_int(self._socket.socket, b"ipc:permissions", 0o600))
@@ -196,11 +193,9 @@ class Server:
         """Handle up to `receivers` requests at a time, until closed."""
         self._receivers = [Receiver(self, self._socket, handler) for _ in range(receivers)]
 
-    def sender_by(self, pipe_id: int) -> str | None:
-        """The name in the sender's certificate; empty if it has disconnected; None without TLS."""
-        return self.connections.name_of(pipe_id) or "" if self._is_encrypted else None
-
     def close(self) -> None:
         for receiver in self._receivers:
             receiver.close()
+        if self._listening is not None:
+            self._listening.close()
         self._socket.close()

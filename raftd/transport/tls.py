@@ -1,58 +1,174 @@
-"""Mutual TLS for nng's sockets (nng_tls_config_alloc(3tls)). See raftd.config.credentials."""
+"""`Tls`: the key that a node shows, and the certificates that it accepts, for Python's `ssl`.
+
+OpenSSL checks the signatures in a handshake. That is not enough, because it also accepts whatever a
+listed certificate has signed, and its settings for dates and revocation hold for all certificates
+alike. So `Tls.identify` decides afterwards who is at the other end.
+"""
 
 from __future__ import annotations
 
-import pynng
-from pynng import ffi, lib
-from pynng.exceptions import check_err
+import logging
+import ssl
+import time
+from typing import Any
 
+import msgspec
+
+from raftd.config import revocation, x509
 from raftd.config.credentials import Credentials, CredentialsError
+from raftd.open_files import from_reserve
+from raftd.transport.errors import WrongCertificate
+from raftd.transport.trust import Certified, OwnKey, Trust
 
-SCHEME = "tls+tcp://"
-_TLS_1_2 = 0x303
+log = logging.getLogger("raftd.transport")
 
-
-def check(credentials: Credentials) -> None:
-    """Raises CredentialsError if nng's TLS cannot use what Python's accepts."""
-    try:
-        listening(credentials)
-    except pynng.NNGException as error:
-        raise CredentialsError(
-            f"{credentials.file}: unsupported kind of certificate ({str(error).lower()}); use RSA,"
-            " or ECDSA with P-256, as `raftd certificates` does"
-        ) from error
-
-
-def listening(credentials: Credentials) -> pynng.TLSConfig:
-    """Accept only peers with a certificate of our authority. Raises pynng.NNGException."""
-    return _config(pynng.TLSConfig.MODE_SERVER, credentials, None)
+MAX_CERTIFICATE_BYTES = 2 << 10
+NOT_LISTED = "it is not among the certificates of the members"
+_OTHER_AUTHORITY = (
+    "it is from another authority; all hosts need the same ca.pem, and certificates made with it"
+)
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 
 
-def dialling(credentials: Credentials, name: str) -> pynng.TLSConfig:
-    """Connect only to a peer whose certificate has this name. Raises pynng.NNGException."""
-    return _config(pynng.TLSConfig.MODE_CLIENT, credentials, name)
+class Session(msgspec.Struct, frozen=True):
+    """What the two ends have shown in a handshake."""
+
+    own: str
+    chain: tuple[bytes, ...]
+    """The other end's certificate, then those that have signed it."""
+    other: Certified
 
 
-def name_at(pipe: pynng.Pipe) -> str | None:
-    """The common name in the other end's certificate, or None without TLS."""
-    place = ffi.new("char **")
-    if lib.nng_pipe_get_string(pipe.pipe, b"tls-peer-cn", place) != 0:
+class Tls:
+    """Shared by all connections of a node. After a change, `accepts` tells which ones may stay."""
+
+    def __init__(self, credentials: Credentials | None, own_key: OwnKey | None) -> None:
+        """Raises CredentialsError."""
+        self.trust = Trust()
+        self._contexts: dict[tuple[int, ssl.VerifyMode], ssl.SSLContext] = {}
+        self.use(credentials, own_key)
+
+    def use(self, credentials: Credentials | None, own_key: OwnKey | None) -> None:
+        """Show `own_key`, or else the certificate of `credentials`. Raises CredentialsError if
+        they cannot be used; then nothing changes."""
+        own, key = (credentials.certificate, credentials.key) if credentials else ("", "")
+        if own_key is not None:
+            own, key = ssl.DER_cert_to_PEM_cert(own_key.certificate), own_key.key
+            try:
+                from_reserve(x509.load_key, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), own, key)
+            except OSError as error:
+                raise CredentialsError(f"this node's key cannot be used: {error}") from error
+        revoked = credentials.revoked if credentials else None
+        self._revoked = revocation.read(revoked) if revoked else []
+        self._authorities = x509.blocks(credentials.authority, "CERTIFICATE") if credentials else []
+        self.credentials, self.own_key = credentials, own_key
+        self.own = own
+        """The certificate that this node shows, in PEM form. Empty if it has none."""
+        self._key = key
+        self._contexts.clear()
+
+    def set_trust(self, trust: Trust) -> None:
+        self.trust = trust
+        self._contexts.clear()
+
+    @property
+    def unknown(self) -> str:
+        """Why a certificate is rejected that nobody known here has signed."""
+        return NOT_LISTED if self.trust.listed or not self._authorities else _OTHER_AUTHORITY
+
+    def context(self, protocol: int, mode: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
+        """Raises OSError."""
+        if (protocol, mode) not in self._contexts:
+            self._contexts[protocol, mode] = self._new_context(protocol, mode)
+        return self._contexts[protocol, mode]
+
+    def _new_context(self, protocol: int, mode: ssl.VerifyMode) -> ssl.SSLContext:
+        context = ssl.SSLContext(protocol)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2  # raftd 0.1 has no other
+        context.check_hostname = False
+        context.verify_mode = mode
+        # A resumed session shows no certificates, and a renegotiation could show others.
+        context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION
+        if protocol == ssl.PROTOCOL_TLS_SERVER:
+            context.num_tickets = 0
+        # Otherwise OpenSSL finds only one of several listed certificates with the same subject.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        if self.trust.listed:
+            context.verify_flags |= _NO_CHECK_TIME
+        from_reserve(x509.load_key, context, self.own, self._key)
+        for certificate in (*self._authorities, *self.trust.listed):
+            try:
+                context.load_verify_locations(cadata=certificate)
+            except (ssl.SSLError, ValueError):
+                owner = self.trust.listed.get(certificate, "the authority")
+                log.warning("a certificate of %s is damaged, and is ignored", owner)
+        return context
+
+    def identify(self, sock: ssl.SSLSocket, own: str) -> Session:
+        """Who has made the handshake in which this node has shown `own`. Raises
+        WrongCertificate."""
+        # SSLSocket has this method only from Python 3.13 on.
+        verified = sock._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # noqa: SLF001
+        if not verified:
+            raise WrongCertificate("it has shown none")
+        chain = tuple(ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in verified)
+        if (name := self.trust.listed.get(chain[0])) is not None:
+            return Session(own, chain, Certified(name, chain[0]))
+        details = [each.get_info() for each in verified]
+        names = x509.common_names(details[0])
+        if len(names) != 1:
+            raise WrongCertificate("it must have one common name, that of the member")
+        session = Session(own, chain, Certified(names[0]))
+        if why := self._objection(session) or self._untimely(chain, details):
+            raise WrongCertificate(why)
+        return session
+
+    def accepts(self, session: Session) -> bool:
+        """Whether a connection may stay. Dates count only in the handshake."""
+        return session.own == self.own and self._objection(session) is None
+
+    def _objection(self, session: Session) -> str | None:
+        if not self.trust.accepts(session.other):
+            return NOT_LISTED
+        if session.other.certificate:
+            return None
+        if session.chain[-1] not in self._authorities:
+            return self.unknown
+        try:
+            issued = [x509.certificate(each) for each in session.chain]
+        except ValueError:
+            return "it is not in DER form"
+        if any(revoked.contains(each) for revoked in self._revoked for each in issued):
+            return revocation.REVOKED
         return None
-    name: bytes = ffi.string(place[0])
-    lib.nng_strfree(place[0])
-    return name.decode("utf-8", "replace")
+
+    def _untimely(self, chain: tuple[bytes, ...], details: list[dict[str, Any]]) -> str | None:
+        now = time.time()
+        try:
+            if any(now < ssl.cert_time_to_seconds(each["notBefore"]) for each in details):
+                return "certificate is not yet valid"
+            if any(now > ssl.cert_time_to_seconds(each["notAfter"]) for each in details):
+                return "certificate has expired"
+        except ValueError:
+            return "its dates cannot be read"
+        issuers = {x509.certificate(each).issuer for each in chain}
+        if any(each.issuer in issuers and each.has_expired(now) for each in self._revoked):
+            return "CRL has expired"
+        return None
 
 
-def _config(mode: int, credentials: Credentials, name: str | None) -> pynng.TLSConfig:
-    config = pynng.TLSConfig(
-        mode,
-        server_name=name,
-        own_cert_string=credentials.certificate,
-        own_key_string=credentials.key,
-        auth_mode=pynng.TLSConfig.AUTH_MODE_REQUIRED,
-    )
-    config.set_ca_chain(credentials.authority, credentials.revoked)
-    # Not 1.3: for that, Mbed TLS keeps keys in a table that all connections share, and pynng's
-    # wheel is built without the locks that would make this safe with several threads.
-    check_err(lib.nng_tls_config_version(config._tls_config, _TLS_1_2, _TLS_1_2))  # noqa: SLF001
-    return config
+def check_certificate(certificate: bytes) -> None:
+    """Raises CredentialsError unless this certificate, in DER form, may be listed for a member."""
+    if len(certificate) > MAX_CERTIFICATE_BYTES:
+        raise CredentialsError(f"the certificate has more than {MAX_CERTIFICATE_BYTES} bytes")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(cadata=certificate)
+        names = x509.certificate(certificate)
+    except (ssl.SSLError, ValueError):
+        raise CredentialsError("this is not an X.509 certificate") from None
+    if names.issuer != names.subject:
+        raise CredentialsError("the certificate is not self-signed")
+    if context.cert_store_stats()["x509_ca"]:
+        raise CredentialsError("the certificate is that of an authority")

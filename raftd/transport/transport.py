@@ -1,7 +1,8 @@
 """`Transport`: sends requests to peers and returns their responses, over nng (nng_req(7)).
 
 Requests and responses are only bytes here. A request is sent at most once; if it is lost, the
-caller decides what to do. peer.py contains the calling end, server.py the answering end.
+caller decides what to do. peer.py contains the calling end, server.py the answering end. nng makes
+connections without encryption itself; encrypted ones are made with Python's `ssl` (link.py).
 
 On a slow link, a heartbeat would have to wait for large messages that were sent before it. So while
 much is on its way to a peer, other requests use a second connection.
@@ -10,6 +11,7 @@ much is on its way to a peer, other requests use a second connection.
 from __future__ import annotations
 
 import logging
+from contextlib import closing
 
 import msgspec
 import trio
@@ -18,16 +20,13 @@ from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
-from raftd.transport import tls
-from raftd.transport.handshakes import Handshakes
-from raftd.transport.peer import Peer, Unreachable
-from raftd.transport.server import (
-    MAX_CONNECTIONS,
-    AddressInUse,
-    CannotListen,
-    Handler,
-    Server,
-)
+from raftd.transport import guests
+from raftd.transport.dialers import Dialer, TlsDialer, open_tls
+from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
+from raftd.transport.peer import Peer
+from raftd.transport.server import MAX_CONNECTIONS, Handler, Server
+from raftd.transport.tls import Tls
+from raftd.transport.trust import Certified, OwnKey, Trust, fingerprint
 
 __all__ = ["AddressInUse", "CannotListen", "Handler", "Transport", "Unreachable"]
 
@@ -38,13 +37,6 @@ MUCH = 16 << 10
 them takes half a second on the slowest link."""
 LOOK_INTERVAL = 5.0
 """Seconds between two checks why peers are not connected."""
-RETRY_INTERVAL = 1.0
-"""Seconds between two attempts to listen again with new credentials."""
-SETTLING = 0.5
-"""Seconds to wait before new credentials close the connections from other nodes. All nodes get a
-list of revoked certificates at the same time, so the others have only just reconnected. If a
-connection is closed in its first moments, nng may not notice it at the other end, and calls there
-wait for their timeouts."""
 TRIAL_TIMEOUT = 1.0
 """Seconds for the members to show their certificates before a list of revoked ones is sent."""
 
@@ -61,31 +53,30 @@ class Transport:
         receivers: int = 16,
         max_connections: int = MAX_CONNECTIONS,
         credentials: Credentials | None = None,
+        own_key: OwnKey | None = None,
         allow_plaintext: bool = False,
     ) -> None:
         """`listen` is a URL like tcp://127.0.0.1:7001, with IPv6 addresses in brackets. Port 0
         takes a free port. If it is empty, nobody can connect.
-        tls+tcp:// addresses, here or of a peer, need `credentials`; raises CredentialsError if
-        these cannot be used. Without `allow_plaintext`, peers at tcp:// are never called.
+        tls+tcp:// addresses, here or of a peer, need `credentials` or `own_key`; raises
+        CredentialsError if these cannot be used. Without `allow_plaintext`, peers at tcp:// are
+        never called.
 
         A message above `max_message_bytes` is dropped, and its connection closed. `receivers` is
         the number of requests handled at a time. `max_connections` limits the connections from
         peers."""
-        if credentials is not None:
-            tls.check(credentials)
+        self._tls = Tls(credentials, own_key)
+        self._guests = guests.Guests()
         self.address = listen
         self._max_message_bytes = max_message_bytes
         self._max_connections = max_connections
         self._receivers = receivers
-        self._credentials = credentials
         self._allow_plaintext = allow_plaintext
         self._scheduler = scheduler
         self._peers: dict[str, Peer] = {}
         self._beside: dict[str, Peer] = {}
         """Second connections, by the name of the peer."""
         self._serving = trio.CancelScope()
-        self._until_renewed = trio.CancelScope()
-        """Cancelled when there are new credentials."""
         self._server: Server | None = None
         self._closed = False
 
@@ -97,92 +88,111 @@ class Transport:
     ) -> None:
         """Pass each request to `handler` and send what it returns, or no response for None.
 
-        Runs until cancelled or closed, and reports `started` once it listens. If the handler
-        raises an exception, it is logged, and there is no response. Raises AddressInUse,
-        CannotListen.
+        Runs until cancelled or closed, and reports `started` once it listens, or waits for its
+        address: see `warning`. If the handler raises an exception, it is logged, and there is no
+        response. Raises AddressInUse, CannotListen.
         """
         self._server = server = Server(
             self._scheduler,
             max_message_bytes=self._max_message_bytes,
             max_connections=self._max_connections,
         )
-        try:
-            await self._listen(server)
-            server.answer(handler, self._receivers)
-            task_status.started()
-            with self._serving:
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._keep_listening, server)
-                    nursery.start_soon(self._look_for_trouble)
-        finally:
-            server.close()
+        failure = None
+        with closing(server), self._serving:
+            async with trio.open_nursery() as nursery:
+                try:
+                    if url := self.address:
+                        self.address = await server.listen(nursery, url, self._tls, self._guests)
+                except CannotListen as error:
+                    failure = error  # the nursery would wrap it in a group
+                    nursery.cancel_scope.cancel()
+                else:
+                    server.answer(handler, self._receivers)
+                    task_status.started()
+                    await self._look_for_trouble()
+        if failure is not None:
+            raise failure
 
-    async def _listen(self, server: Server) -> None:
-        self._until_renewed = trio.CancelScope()
-        if self.address:
-            self.address = await server.listen(self.address, self._credentials)
+    def answer_guests(self, handler: guests.GuestHandler) -> None:
+        """Let callers without a certificate send one request, while any certificate is listed."""
+        self._guests.handler = handler
 
-    async def _keep_listening(self, server: Server) -> None:
-        """Listen again whenever there are new credentials: nng reads them only at that moment."""
-        while True:
-            with self._until_renewed:
-                if "tcp://" in self.address:  # strangers cannot reach Unix sockets
-                    port = int(self.address.rpartition(":")[2])
-                    await Handshakes(port, server.connections).watch()
-                await trio.sleep_forever()
-            await trio.sleep(SETTLING)
-            try:
-                await self._listen(server)
-            except CannotListen as error:
-                log.warning("%s; trying again", error)
-                await trio.sleep(RETRY_INTERVAL)
-                self._until_renewed.cancel()
+    async def ask_as_guest(self, name: str, request: bytes) -> bytes:
+        """Ask a peer with a listed certificate, without showing one. Raises Unreachable."""
+        if name not in self._peers:
+            raise NotConnected(f"the address of {name} is unknown")
+        listed = self._tls.trust.listed
+        expected = [fingerprint(each) for each, owner in listed.items() if owner == name]
+        return await guests.ask(self._peers[name].address, expected, request)
+
+    def set_trust(self, trust: Trust) -> None:
+        """Accept these certificates from now on, and close the connections of all others."""
+        if trust != self._tls.trust:
+            self._tls.set_trust(trust)
+            self._review()
+
+    def use_key(self, own_key: OwnKey) -> None:
+        """Show this key from now on, and replace the connections that were made with another.
+        Raises CredentialsError if it cannot be used; then the old one stays in use."""
+        if own_key != self._tls.own_key:
+            self._tls.use(self._tls.credentials, own_key)
+            self._review()
+
+    def _review(self) -> None:
+        if self._server is not None and self._server.links is not None:
+            for link in self._server.links.values():
+                if not self._tls.accepts(link.session):
+                    link.close()
+        for peer in (*self._peers.values(), *self._beside.values()):
+            peer.review(self._tls)
 
     def renew(self, credentials: Credentials) -> None:
-        """Use new credentials, with the newest list of revoked certificates. All connections are
-        replaced, and calls in progress fail. Nothing happens if the credentials are the same.
+        """Use new credentials, with the newest list of revoked certificates. Connections end if
+        either side has shown a certificate that is now replaced or rejected.
 
         Raises CredentialsError if they cannot be used; then the old ones stay in use.
         """
-        before = self._credentials
+        before = self._tls.credentials
         if before is not None and before.revoked is not None:
             credentials = revocation.newest(credentials, before.revoked)
         if before is not None and credentials.texts == before.texts:
             return
-        tls.check(credentials)
-        log.info("certificates, or the list of revoked ones, have changed: reconnecting")
-        self._credentials = credentials
-        self._until_renewed.cancel()
-        for name, peer in list(self._peers.items()):
-            self.remove_peer(name)
-            self.set_peer(name, peer.address)
+        self._tls.use(credentials, self._tls.own_key)
+        log.info("certificates, or the list of revoked ones, have changed")
+        self._review()
 
     def refuse_revoked(self, revoked: str) -> None:
         """Use this list of revoked certificates, which is the cluster's."""
-        if self._credentials is None or revoked == self._credentials.revoked:
+        if self._tls.credentials is None or revoked == self._tls.credentials.revoked:
             return
         try:
-            self.renew(revocation.newest(self._credentials, revoked))
+            self.renew(revocation.newest(self._tls.credentials, revoked))
         except CredentialsError as error:
             log.error("the cluster's list of revoked certificates is not used: %s", error)  # noqa: TRY400
 
     async def check_revoked(self, revoked: str) -> None:
         """Check a list of revoked certificates before all nodes get it. Raises CredentialsError if
         they could not use it, or if it revokes the certificate of this node or a peer."""
-        if self._credentials is None:
+        if self._tls.credentials is None:
             raise CredentialsError("no certificates are in use here: the leader has no [tls]")
-        client = revocation.check(self._credentials, revoked)
-        tls.check(msgspec.structs.replace(self._credentials, revoked=revoked))
+        revocation.check(self._tls.credentials, revoked)
+        trial = Tls(
+            msgspec.structs.replace(self._tls.credentials, revoked=revoked), self._tls.own_key
+        )
         cut_off: list[str] = []
 
-        async def look(name: str, peer: Peer) -> None:
-            if await peer.is_revoked(client):
-                cut_off.append(name)
+        async def look(name: str, dialer: Dialer) -> None:
+            try:
+                (await open_tls(dialer.host, trial, name))[0].close()
+            except NotConnected as error:
+                if str(error).endswith(revocation.REVOKED):
+                    cut_off.append(name)
 
         with trio.move_on_after(TRIAL_TIMEOUT):
             async with trio.open_nursery() as nursery:
                 for name, peer in self._peers.items():
-                    nursery.start_soon(look, name, peer)
+                    if isinstance(peer.dialer, TlsDialer):
+                        nursery.start_soon(look, name, peer.dialer)
         if cut_off:
             raise CredentialsError(revocation.cuts_off(", ".join(sorted(cut_off))))
 
@@ -209,8 +219,10 @@ class Transport:
 
     @property
     def warning(self) -> str | None:
-        """A problem with this node's certificate: it has expired, or soon will."""
-        own = self._credentials
+        """Why others cannot connect to this node, or that its certificate expires."""
+        if self._server is not None and self._server.problem is not None:
+            return self._server.problem
+        own = self._tls.credentials if self._tls.own_key is None else None
         if own is None or (own.untimely and self._server is not None and self._server.connections):
             return None  # peers have connected since, so they trust it: a clock was corrected
         return own.warning
@@ -221,6 +233,19 @@ class Transport:
         return (
             None if known is None or known.trouble is None else f"{known.address}: {known.trouble}"
         )
+
+    def is_refused_by(self, name: str) -> bool:
+        """Whether this peer has rejected this node's certificate in the last attempt to connect."""
+        dialer = self._dialer(name)
+        return dialer is not None and dialer.is_rejected
+
+    def certified(self, name: str) -> Certified | None:
+        """Who answers calls to this peer. None without TLS, and before the first connection."""
+        dialer = self._dialer(name)
+        return dialer.link.session.other if dialer is not None and dialer.link is not None else None
+
+    def _dialer(self, name: str) -> Dialer | None:
+        return self._peers[name].dialer if name in self._peers else None
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
@@ -240,13 +265,15 @@ class Transport:
         return known.call(request, timeout, bulk=bulk)
 
     def _peer(self, name: str, address: str) -> Peer:
+        first = self._dialer(name)
         return Peer(
             name,
             address,
             self._max_message_bytes,
             self._scheduler,
-            self._credentials,
+            self._tls,
             allow_plaintext=self._allow_plaintext,
+            host=first.host if first is not None else None,
         )
 
     async def aclose(self) -> None:

@@ -50,6 +50,11 @@ class Address(msgspec.Struct, frozen=True):
         return not (self.is_encrypted or self.path)
 
     @property
+    def is_name(self) -> bool:
+        """True if the host must be looked up."""
+        return not self.path and _ip(self.host) is None
+
+    @property
     def is_loopback(self) -> bool:
         """True if only this host can reach it. Of all names, only localhost counts."""
         ip = _ip(self.host)

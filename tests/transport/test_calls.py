@@ -291,7 +291,7 @@ async def test_an_address_in_use_is_said_to_be(scheduler: Scheduler) -> None:
 
 @pytest.mark.parametrize(
     "address",
-    ["tcp://192.0.2.1:7001", "tcp://no-such-host.invalid:7001", "nonsense", "tcp://[::1:5"],
+    ["ipc:///no/such/directory", "nonsense", "tcp://[::1:5"],
 )
 async def test_what_cannot_be_listened_on_is_said(scheduler: Scheduler, address: str) -> None:
     with pytest.raises(CannotListen, match="cannot listen on"):

@@ -1,170 +1,141 @@
-"""Connections are closed if the other end does not finish its handshake."""
+"""Connections that stay silent or end early cost nothing for long."""
 
-from __future__ import annotations
-
+import gc
 import os
+import random
 import socket
-import stat
-import subprocess
-import sys
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
-from fcntl import LOCK_EX, lockf
-from pathlib import Path
+import struct
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 import trio
-import trio.abc
-import trio.lowlevel
 
-from raftd.transport import handshakes
-from raftd.transport.handshakes import MANY, PATIENCE, PAUSE, Handshakes
-from raftd.transport.transport import Transport
-from tests.certificates import make, needs_openssl, of
-from tests.transport.test_hostile import connect, echo, receive_exactly, until_closed
-from tests.transport.wire import REQ_HELLO, eventually, frame, port_of, transport
+from raftd.transport import acceptor, server, streams
+from raftd.transport.link import Link
+from tests.certificates import needs_openssl
+from tests.transport.keys import client_context, key_of
+from tests.transport.test_hostile import HOSTILE, connect, echo, receive_exactly, until_closed
+from tests.transport.wire import REQ_HELLO, eventually, frame, pair, port_of, transport, until
 
 pytestmark = [pytest.mark.system, needs_openssl]
 
-HALF_A_GREETING = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"
+HALF_A_HELLO = b"\x16\x03\x01\x02\x00\x01\x00"
 
 
-@pytest.fixture
-def only_tests_look(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def watch(_: Handshakes) -> None:
-        await trio.sleep_forever()
-
-    monkeypatch.setattr(Handshakes, "watch", watch)
+async def as_member(node):
+    return trio.SSLStream(
+        await connect(port_of(node)), client_context(key_of("b")), https_compatible=True
+    )
 
 
-@asynccontextmanager
-async def served(
-    listen: str, place: Path
-) -> AsyncIterator[tuple[Transport, Transport, Handshakes]]:
-    """A serving transport, a member that is connected to it, and the `Handshakes` of the first."""
-    make(place, "node1", "node2")
-    credentials = of(place, "node1"), of(place, "node2")
-    async with (
-        transport(echo, listen, credentials=credentials[0]) as server,
-        transport(echo, credentials=credentials[1]) as member,
-    ):
-        member.set_peer("node1", server.address)
-        await eventually(lambda: member.call("node1", b"x", 5))
-        assert server._server is not None
-        yield server, member, Handshakes(port_of(server), server._server.connections)
-
-
-@pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
-@pytest.mark.parametrize("data", [b"", REQ_HELLO[:1], HALF_A_GREETING[:7]])
-async def test_who_does_not_finish_the_handshake_is_disconnected(
-    scheme: str, data: bytes, tmp_path: Path, only_tests_look: None
-) -> None:
-    async with served(f"{scheme}://127.0.0.1:0", tmp_path) as (server, member, looking):
-        await looking.look(0)
-        async with await connect(port_of(server)) as stranger:
-            await stranger.send_all(data)
-            await eventually(lambda: member.call("node1", b"x", 5))
-            with trio.fail_after(20):
-                while len(looking._since) == 0:
-                    await looking.look(1)
-                    await trio.lowlevel.checkpoint()
-            await looking.look(1 + PATIENCE - 0.1)
-            assert len(looking._since) == 1
-            assert await member.call("node1", b"x", 5) == b"x"
-            await looking.look(1 + PATIENCE)
-            with trio.fail_after(20):
-                await until_closed(stranger)
-        await looking.look(1e6)
-        assert await member.call("node1", b"still connected", 5) == b"still connected"
-
-
-async def test_connections_without_a_handshake_are_closed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(handshakes, "PATIENCE", 0)
-    monkeypatch.setattr(handshakes, "LOOK_INTERVAL", 0.01)
-    async with (
-        served("tls+tcp://127.0.0.1:0", tmp_path) as (server, _, _),
-        await connect(port_of(server)) as it,
-    ):
+async def test_who_does_not_finish_the_handshake_is_disconnected(monkeypatch, caplog):
+    async with pair() as (a, b):
+        link = b._dialer("a").link
+        monkeypatch.setattr(acceptor, "PATIENCE", 0.05)
         with trio.fail_after(20):
-            await until_closed(it)
+            for data in (b"", REQ_HELLO[:1], HALF_A_HELLO):
+                async with await connect(port_of(a)) as stranger:
+                    await stranger.send_all(data)
+                    await until_closed(stranger)
+            async with await as_member(a) as without_greeting:
+                await until_closed(without_greeting)
+        assert caplog.text.count("that sent nothing valid, the last from 127.0.0.1") == 3
+        assert link.is_open
 
 
-async def test_open_files_are_examined_in_several_turns(
-    tmp_path: Path, only_tests_look: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """There may be ten thousand. A leader that examines them at once sends no heartbeats."""
-    examined = [0]
-
-    class Turns(trio.abc.Instrument):
-        def before_io_wait(self, timeout: float) -> None:
-            examined.append(0)
-
-    def count(port: int, files: Sequence[int]) -> Iterator[socket.socket]:
-        examined[-1] += len(files)
-        return iter(())
-
-    monkeypatch.setattr(handshakes, "FILES_AT_ONCE", 4)
-    monkeypatch.setattr(handshakes, "_sockets_at", count)
-    async with served("tcp://127.0.0.1:0", tmp_path) as (_, _, looking):
-        trio.lowlevel.add_instrument(Turns())
-        await looking.look(0)
-    assert sum(examined) > 4
-    assert max(examined) == 4
+async def test_who_finishes_the_handshake_may_be_silent(mock_clock):
+    mock_clock.rate = 1
+    async with pair() as (_, b):
+        mock_clock.jump(1000)
+        await trio.sleep(0.01)
+        assert await b.call("a", b"x", 5) == b"x"
 
 
-@pytest.mark.parametrize("listen", ["tcp://127.0.0.1:0", "tcp://[::]:0"])
-async def test_who_finishes_the_handshake_may_be_silent(
-    listen: str, tmp_path: Path, only_tests_look: None
-) -> None:
-    async with (
-        served(listen, tmp_path) as (server, _, looking),
-        await connect(port_of(server)) as silent,
-    ):
-        await silent.send_all(REQ_HELLO + frame(b"x"))
-        await receive_exactly(silent, 8 + 8 + 4 + 1)
-        for now in (0, 1e3, 1e6):
-            await looking.look(now)
-        await silent.send_all(frame(b"x"))
-        await receive_exactly(silent, 8 + 4 + 1)
+@pytest.mark.long
+async def test_nng_closes_silent_connections_without_tls():
+    async with transport(echo) as node, await connect(port_of(node)) as stranger:
+        with trio.fail_after(60):
+            await until_closed(stranger)
 
 
-async def test_many_unfinished_handshakes_have_less_time_each(
-    tmp_path: Path, only_tests_look: None
-) -> None:
-    async with (
-        served("tls+tcp://127.0.0.1:0", tmp_path) as (server, member, looking),
-        AsyncExitStack() as stack,
-    ):
+async def test_a_host_with_many_unfinished_handshakes_loses_only_its_own(monkeypatch):
+    monkeypatch.setattr(acceptor, "PATIENCE", 1000)
+    async with pair() as (a, _), await as_member(a) as slow, AsyncExitStack() as stack:
         strangers = [
-            await stack.enter_async_context(await connect(port_of(server))) for _ in range(MANY + 1)
+            await stack.enter_async_context(
+                await trio.open_tcp_stream("127.0.0.1", port_of(a), local_address="127.0.0.2")
+            )
+            for _ in range(acceptor.MAX_UNFINISHED + 10)
         ]
         with trio.fail_after(20):
-            while len(looking._since) <= MANY:
-                await looking.look(0)
-                await trio.lowlevel.checkpoint()
-        await looking.look(PAUSE)
-        with trio.fail_after(20):
-            for stranger in strangers:
+            for stranger in strangers[:11]:
                 await until_closed(stranger)
-        assert await member.call("node1", b"x", 5) == b"x"
+            await slow.send_all(REQ_HELLO + frame(b"x"))
+            assert (await receive_exactly(slow, 21)).endswith(frame(b"x"))
 
 
-def test_a_file_that_takes_the_number_of_a_socket_keeps_its_locks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Closing any copy of a file releases all locks that the process has on it, including SQLite's
-    (fcntl(2))."""
-    path = tmp_path / "locked"
-    with path.open("w") as file, socket.create_server(("127.0.0.1", 0)) as listener:
-        lockf(file, LOCK_EX)
-        mode = os.fstat(listener.fileno())
-        assert stat.S_ISSOCK(mode.st_mode)
-        monkeypatch.setattr(os, "fstat", lambda _: mode)  # the state of each number before
-        found = list(handshakes._sockets_at(listener.getsockname()[1], handshakes._open_files()))
-        assert [each.getsockname() for each in found] == [listener.getsockname()]
-        found[0].close()
-        lock = f"import fcntl; fcntl.lockf(open({str(path)!r}, 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
-        other = subprocess.run([sys.executable, "-c", lock], capture_output=True, check=False)
-        assert b"BlockingIOError" in other.stderr
+@pytest.mark.parametrize("name", ["another protocol", "no request id", "too large"])
+async def test_a_member_that_breaks_the_protocol_is_disconnected(name):
+    async with pair() as (a, b), await as_member(a) as stream:
+        await stream.send_all(HOSTILE[name])
+        with trio.fail_after(20):
+            await until_closed(stream)
+        assert await b.call("a", b"x", 5) == b"x"
+
+
+async def test_a_member_that_never_reads_its_answers_is_disconnected(monkeypatch):
+    monkeypatch.setattr(server, "ANSWER_TIMEOUT", 0.05)
+    async with pair() as (a, _), await as_member(a) as stream:
+        await stream.send_all(REQ_HELLO)
+        with trio.fail_after(30), pytest.raises(trio.BrokenResourceError):
+            while True:
+                await stream.send_all(frame(bytes(1 << 20)))
+
+
+def open_files():
+    return len(os.listdir("/proc/self/fd"))  # noqa: PTH208
+
+
+async def abort(port, context, dice):
+    """Connect, and hang up at some point, with or without a reset."""
+    data = REQ_HELLO + frame(b"x")
+    with socket.create_connection(("127.0.0.1", port)) as plain:
+        plain.setsockopt(
+            socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", dice.randrange(2), 0)
+        )
+        if dice.random() < 0.85:
+            plain.send(HALF_A_HELLO[: dice.randrange(8)])
+            await trio.lowlevel.checkpoint()
+            return
+        with streams.encrypted(plain, context) as sock, suppress(OSError):
+            await streams.shake_hands(sock)
+            await streams.send(sock, data[: dice.choice([0, 3, 8, 8, 12, 99, 99])])
+            await streams.receive(sock, dice.choice([0, 8, 8]))
+
+
+@pytest.mark.parametrize("count", [200, pytest.param(10_000, marks=pytest.mark.long)])
+async def test_aborted_connections_leave_nothing_behind(count):
+    dice, context = random.Random(1), client_context(key_of("b"))
+    async with pair() as (a, b):
+        before = open_files()
+        for _ in range(count):
+            await abort(port_of(a), context, dice)
+        nng = a._server._socket
+        tables = (a._server.links, a._server.connections, nng._listeners, nng._pipes)
+        await until(lambda: open_files() <= before)
+        await until(lambda: all(len(each) == 1 for each in tables))
+        gc.collect()
+        assert sum(type(each) is Link for each in gc.get_objects()) < 20
+        assert await b.call("a", b"x", 5) == b"x"
+
+
+async def test_peers_that_are_removed_while_they_connect_leave_nothing_behind():
+    async with pair() as (a, b):
+        before = open_files()
+        for turns in range(60):
+            b.remove_peer("a")
+            b.set_peer("a", a.address)
+            for _ in range(turns // 2):
+                await trio.lowlevel.checkpoint()
+        await eventually(lambda: b.call("a", b"x", 5))
+        await until(lambda: open_files() <= before)

@@ -13,10 +13,8 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.transport import AddressInUse, CannotListen, Transport
-from raftd.transport.trial import trouble_with
-from raftd.wire.address import parse
 from tests.transport.test_calls import echo, unanswered
-from tests.transport.wire import caller, eventually, transport
+from tests.transport.wire import caller, eventually, transport, trouble
 
 pytestmark = pytest.mark.system
 
@@ -85,7 +83,8 @@ async def test_a_file_that_is_no_socket_is_left_alone(scheduler: Scheduler, path
 
 
 async def test_a_missing_socket_is_reported(path: Path) -> None:
-    address = parse(f"ipc://{path}")
-    assert await trouble_with(address, None, "a") == "no such file or directory"
-    async with transport(echo, str(address)):
-        assert await trouble_with(address, None, "a") is None
+    address = f"ipc://{path}"
+    async with caller() as client:
+        assert await trouble(client, "a", address) == "no such file or directory"
+        async with transport(echo, address):
+            assert await trouble(client, "a", address) is None

@@ -9,7 +9,7 @@ from raftd.transport import peer
 from raftd.transport.transport import Unreachable
 from tests.transport.wire import caller, eventually, port_of, proxy, transport
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("each_scheme")]
 
 LARGE = 256 << 10
 

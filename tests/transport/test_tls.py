@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import shutil
-import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import msgspec
+import pynng
 import pytest
 import trio
 
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import transport as calling_end
-from raftd.transport.server import CannotListen, Server
 from raftd.transport.transport import Transport, Unreachable
-from raftd.transport.trial import trouble_with
-from raftd.wire.address import parse
+from raftd.transport.trust import Certified
 from tests.certificates import make, needs_openssl, of, revoke
-from tests.transport.wire import REQ_HELLO, eventually, frame, port_of, transport
+from tests.transport.keys import nng_tls
+from tests.transport.wire import REQ_HELLO, eventually, frame, port_of, transport, trouble
 
 pytestmark = [pytest.mark.system, needs_openssl]
 
@@ -66,7 +63,7 @@ async def _is_refused(caller: Transport, name: str, address: str) -> str:
 
 
 async def test_members_hear_each_other(place: Path) -> None:
-    echo, senders = Echo(), list[str | None]()
+    echo, senders = Echo(), []
     async with (
         transport(echo, LISTEN, credentials=of(place, "node1"), senders=senders) as server,
         calling(of(place, "node2")) as client,
@@ -76,7 +73,7 @@ async def test_members_hear_each_other(place: Path) -> None:
         large = bytes(range(256)) * 4000
         assert await eventually(lambda: client.call("node1", large, 5)) == large
         assert await client.call("node1", b"x", 5) == b"x"
-        assert senders == ["node2", "node2"]
+        assert senders == [Certified("node2")] * 2
 
 
 @pytest.mark.parametrize(
@@ -99,7 +96,7 @@ async def test_who_dials_needs_a_certificate_of_the_authority(place: Path) -> No
     echo = Echo()
     own = of(place, "node1")
     foreign = of(place / "foreign", "node2")
-    mixed = Credentials(own.authority, foreign.certificate, foreign.key, own.client, foreign.file)
+    mixed = Credentials(own.authority, foreign.certificate, foreign.key, foreign.file)
     async with transport(echo, LISTEN, credentials=own) as server:
         for stranger in (foreign, mixed):
             async with calling(stranger) as client:
@@ -136,36 +133,22 @@ async def test_what_is_not_encrypted_is_not_heard(place: Path) -> None:
             await stream.aclose()
 
 
-@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-async def test_members_speak_tls_1_2_only(place: Path, version: ssl.TLSVersion) -> None:
-    """This is true at both ends."""
-    is_spoken = version == ssl.TLSVersion.TLSv1_2
-    own = of(place, "node2")
-    own.client.minimum_version = own.client.maximum_version = version
-    async with transport(Echo(), LISTEN, credentials=of(place, "node1")) as server:
-        trouble = await _trouble(server, own)
-        assert (trouble is None) == is_spoken, trouble
-
-    accepting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    accepting.load_cert_chain(place / "node1.pem", place / "node1.key")
-    accepting.minimum_version = accepting.maximum_version = version
-    async with calling(of(place, "node2")) as client:
-        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        client.set_peer("node1", f"tls+tcp://127.0.0.1:{listener.socket.getsockname()[1]}")
-        with trio.fail_after(20):
-            async with listener, await trio.SSLListener(listener, accepting).accept() as stream:
-                if is_spoken:
-                    assert await stream.receive_some(8) == REQ_HELLO
-                else:
-                    with pytest.raises(trio.BrokenResourceError):
-                        await stream.do_handshake()
+async def test_the_tls_of_release_0_1_works_in_both_directions(place: Path) -> None:
+    large, old = bytes(range(256)) * 400, of(place, "node2")
+    async with transport(Echo(), LISTEN, credentials=of(place, "node1")) as new:
+        with trio.fail_after(20), pynng.Req0(tls_config=nng_tls(old, "node1")) as asking:
+            asking.dial(new.address, block=False)
+            await asking.asend(large)
+            assert await asking.arecv() == large
+        with trio.fail_after(20), pynng.Rep0(tls_config=nng_tls(old)) as answering:
+            assert await trouble(new, "node2", answering.listen(LISTEN).url) is None
+            answer = new.call("node2", large, 20)
+            await answering.asend(await answering.arecv())
+            assert await answer == large
 
 
-async def test_connections_with_a_revoked_certificate_end(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Its connections are closed at both ends. Other connections are replaced."""
-    monkeypatch.setattr(calling_end, "SETTLING", 0)
+async def test_connections_with_a_revoked_certificate_end(tmp_path: Path) -> None:
+    """Its connections are closed at both ends. Other connections stay."""
     names = ["node1", "node2", "node3"]
     make(tmp_path, *names)
     async with AsyncExitStack() as stack:
@@ -193,8 +176,8 @@ async def test_connections_with_a_revoked_certificate_end(
                 await _is_refused(nodes[one], other, nodes[other].address)
             else:
                 assert await eventually(partial(nodes[one].call, other, b"x", 5)) == b"x"
-        trouble = await _trouble(nodes["node3"], of(tmp_path, "node1"), "node3")
-        assert trouble == "its certificate is not trusted here: certificate revoked"
+        why = await _trouble(nodes["node3"], of(tmp_path, "node1"), "node3")
+        assert why == "its certificate is not trusted here: certificate revoked"
 
 
 async def test_a_list_that_revokes_a_peer_is_refused(tmp_path: Path) -> None:
@@ -216,10 +199,9 @@ async def test_a_list_that_revokes_a_peer_is_refused(tmp_path: Path) -> None:
 
 
 async def test_the_newest_valid_list_is_used(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It may come with the node's own files or from the cluster. An invalid list is never used."""
-    monkeypatch.setattr(calling_end, "SETTLING", 0)
     make(tmp_path, "node1", "node2", "node3")
     own, other = of(tmp_path, "node1"), of(tmp_path, "node2")
     make(tmp_path, "--revoke", "node3")
@@ -261,57 +243,22 @@ async def test_a_list_of_another_authority_harms_nobody(tmp_path: Path) -> None:
         assert await eventually(lambda: client.call("node1", b"x", 5)) == b"x"
 
 
-async def test_listening_with_new_credentials_is_tried_again(
-    place: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(calling_end, "RETRY_INTERVAL", 0)
-    monkeypatch.setattr(calling_end, "SETTLING", 0)
-    listen = Server.listen
-    failures = [CannotListen("too many open files")] * 2
-
-    async def failing(self: Server, address: str, credentials: Credentials | None) -> str:
-        url = await listen(self, address, credentials)
-        if failures:
-            raise failures.pop()
-        return url
-
-    own = of(place, "node1")
-    async with (
-        transport(Echo(), LISTEN, credentials=own) as server,
-        calling(of(place, "node2")) as client,
-    ):
-        client.set_peer("node1", server.address)
-        monkeypatch.setattr(Server, "listen", failing)
-        server.renew(msgspec.structs.replace(own, authority=f"{own.authority}\n"))
-        await eventually(lambda: client.call("node1", b"x", 5))
-        with trio.fail_after(20):
-            while failures:  # noqa: ASYNC110 - nothing tells
-                await trio.sleep(0.001)
-        assert await eventually(lambda: client.call("node1", b"x", 5)) == b"x"
-        assert caplog.messages.count("too many open files; trying again") == 2
-
-
 async def _trouble(server: Transport, own: Credentials, name: str = "node1") -> str | None:
-    return await trouble_with(parse(server.address), own.client, name)
+    async with calling(own) as client:
+        return await trouble(client, name, f"tls+tcp://127.0.0.1:{port_of(server)}")
 
 
 async def test_the_reason_for_a_failed_connection_is_reported(place: Path) -> None:
     own, foreign = of(place, "node1"), of(place / "foreign", "node2")
     async with transport(Echo(), LISTEN, credentials=own) as server:
         assert await _trouble(server, of(place, "node2")) is None
-        why = await _trouble(server, of(place, "node2"), ".x")
-        assert why == "'.x' cannot be used in a certificate"
-        why = await _trouble(server, of(place, "node2"), "a..b")
-        assert why is not None
-        assert why.endswith("certificate is not valid for 'a..b'")
         assert await _trouble(server, of(place, "node2"), "node3") == (
-            "its certificate is not trusted here: Hostname mismatch, certificate is not valid for"
-            " 'node3'"
+            "its certificate is not trusted here: it is for 'node1', not for 'node3'"
         )
         why = await _trouble(server, foreign)
         assert why is not None
         assert why.startswith("its certificate is not trusted here: it is from another authority")
-        foreign.client.load_verify_locations(cadata=own.authority)
+        foreign = msgspec.structs.replace(foreign, authority=own.authority)
         why = await _trouble(server, foreign)
         assert why is not None
         assert why.startswith("it does not trust the certificate of this node (")
@@ -358,19 +305,3 @@ async def test_the_reason_for_a_failed_connection_is_logged_once(
         await trio.sleep(0.3)
         said = [each.getMessage() for each in caplog.records if "cannot connect" in each.msg]
         assert said == [f"cannot connect to {why.replace(' is not connected', '')}"]
-
-
-async def test_a_certificate_that_nng_cannot_use_is_refused(
-    scheduler: Scheduler, place: Path, tmp_path: Path
-) -> None:
-    command = [
-        *("openssl", "req", "-x509", "-newkey", "ed25519", "-noenc", "-subj", "/CN=node1"),
-        *("-CA", str(place / "ca.pem"), "-CAkey", str(place / "ca.key")),
-        *("-addext", "subjectAltName=DNS:node1", "-days", "9"),
-        *("-keyout", str(tmp_path / "node1.key"), "-out", str(tmp_path / "node1.pem")),
-    ]
-    await trio.run_process(command, check=True, capture_stdout=True, capture_stderr=True)
-    shutil.copy(place / "ca.pem", tmp_path)
-    own = of(tmp_path, "node1")
-    with pytest.raises(CredentialsError, match=r"node1.pem: unsupported kind .* use RSA"):
-        Transport(scheduler, LISTEN, max_message_bytes=100, credentials=own)

@@ -8,12 +8,11 @@ from collections import Counter
 import pytest
 import trio
 
-from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import peer
-from raftd.transport.transport import Transport, Unreachable
+from raftd.transport.transport import Unreachable
 from tests.transport.wire import caller, eventually, port_of, proxy, transport
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("each_scheme")]
 
 
 async def echo(request: bytes) -> bytes:
@@ -211,10 +210,11 @@ async def test_an_attempt_to_connect_that_hangs_is_replaced(
 async def test_the_time_to_connect_grows_until_a_connection_succeeds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """An attempt to connect must not be interrupted forever if a name server needs seconds."""
+    """An attempt to connect must not be interrupted forever if the link is slow."""
     monkeypatch.setattr(peer, "PATIENCE", (0.001, 0.006))
-    async with caller() as client, transport(echo) as server:
-        client.set_peer("a", "tcp://127.0.0.1:1")
+    async with transport(echo) as server, proxy(port_of(server)) as between, caller() as client:
+        between.frozen = lambda number: True
+        client.set_peer("a", between.address)
         lonely = client._peers["a"]
         seen = []
         for _ in range(5):
@@ -223,7 +223,8 @@ async def test_the_time_to_connect_grows_until_a_connection_succeeds(
                 await client.call("a", b"x", 5)
             seen.append(lonely._patience)
         assert seen == [0.002, 0.004, 0.006, 0.006, 0.006]
-        lonely.address = server.address
+        monkeypatch.setattr(peer, "PATIENCE", (0.001, 6))
+        between.thaw()
         await eventually(lambda: client.call("a", b"x", 5))
         assert lonely._patience == 0.001
 
@@ -244,7 +245,7 @@ async def test_one_dead_peer_does_not_hold_up_another() -> None:
                 assert await client.call("a", b"x", 5) == b"x"
 
 
-async def test_a_caller_that_leaves_early_does_not_block_the_server(scheduler: Scheduler) -> None:
+async def test_a_caller_that_leaves_early_does_not_block_the_server() -> None:
     handled = trio.Event()
     release = trio.Event()
 
@@ -254,8 +255,7 @@ async def test_a_caller_that_leaves_early_does_not_block_the_server(scheduler: S
             await release.wait()
         return request
 
-    async with transport(handler, receivers=1) as server:
-        leaving = Transport(scheduler, "", max_message_bytes=100, allow_plaintext=True)
+    async with transport(handler, receivers=1) as server, caller() as leaving:
         leaving.set_peer("a", server.address)
         await eventually(lambda: leaving.call("a", b"x", 5))
         async with trio.open_nursery() as nursery:

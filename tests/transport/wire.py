@@ -12,7 +12,10 @@ from raftd.config.credentials import Credentials
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.transport import Transport, Unreachable
+from tests.transport.keys import key_of, listing
 
+SCHEME = "tcp"
+"""The default. The fixture `each_scheme` changes it."""
 MAX_BYTES = 2 << 20
 REQ_HELLO = b"\0SP\0\0\x30\0\0"
 """The first bytes from a Req0 socket (SP over TCP: RFC draft sp-tcp-mapping; 0x30 is REQ)."""
@@ -30,29 +33,36 @@ def frame(payload: bytes, request_id: int = 1) -> bytes:
 @asynccontextmanager
 async def transport(
     handler: Callable[[bytes], Awaitable[bytes | None]],
-    listen: str = "tcp://127.0.0.1:0",
+    listen: str | None = None,
     *,
     receivers: int = 8,
     connections: int = 64,
     credentials: Credentials | None = None,
     allow_plaintext: bool = True,
-    senders: list[str | None] | None = None,
+    senders=None,
+    own_key=None,
+    trust=None,
 ) -> AsyncIterator[Transport]:
-    """A transport that serves. `senders` gets the name in the certificate of each request."""
+    """A transport that serves. `senders` gets the sender of each request."""
+    if SCHEME != "tcp":
+        own_key, trust = key_of("a"), listing("a")
     async with Scheduler().open() as scheduler:
         opened = Transport(
             scheduler,
-            listen,
+            f"{SCHEME}://127.0.0.1:0" if listen is None else listen,
             max_message_bytes=MAX_BYTES,
             receivers=receivers,
             max_connections=connections,
             credentials=credentials,
             allow_plaintext=allow_plaintext,
+            own_key=own_key,
         )
+        if trust is not None:
+            opened.set_trust(trust)
 
         def handle(request: bytes, certified) -> Promise[bytes | None]:
             if senders is not None:
-                senders.append(certified and certified.name)
+                senders.append(certified)
             return scheduler.in_task(handler, request, failures=(Exception,))
 
         async with trio.open_nursery() as nursery:
@@ -67,6 +77,40 @@ async def caller(*, allow_plaintext: bool = True) -> AsyncIterator[Transport]:
     """A transport that only calls."""
     async with transport(_silent, "", allow_plaintext=allow_plaintext) as opened:
         yield opened
+
+
+async def _echo(request):
+    return request
+
+
+def member(name, trust, handler=_echo, listen="tls+tcp://127.0.0.1:0", **settings):
+    """A transport with a self-signed certificate."""
+    return transport(handler, listen, trust=trust, **{"own_key": key_of(name), **settings})
+
+
+@asynccontextmanager
+async def pair(**settings_of_a):
+    """The members a and b. b is connected to a."""
+    async with member("a", listing("b"), **settings_of_a) as a, member("b", listing("a")) as b:
+        b.set_peer("a", a.address)
+        await eventually(lambda: b.call("a", b"x", 5))
+        yield a, b
+
+
+async def until(condition):
+    with trio.fail_after(20):
+        while not condition():  # noqa: ASYNC110 - nothing tells
+            await trio.sleep(0.002)
+
+
+async def trouble(client, name, address):
+    """Why a new connection to this peer fails, or None if it works."""
+    client.remove_peer(name)
+    client.set_peer(name, address)
+    dialer = client._dialer(name)
+    await dialer.diagnose()
+    await until(lambda: dialer.is_connected or dialer.trouble)
+    return client._peers[name].trouble
 
 
 async def _silent(request: bytes) -> None:
@@ -109,7 +153,7 @@ class Proxy:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        self.address = f"tcp://127.0.0.1:{listeners[0].socket.getsockname()[1]}"
+        self.address = f"{SCHEME}://127.0.0.1:{listeners[0].socket.getsockname()[1]}"
         task_status.started()
         await trio.serve_listeners(self._connection, listeners)
 

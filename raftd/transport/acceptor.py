@@ -1,0 +1,143 @@
+"""`Acceptor`: accepts TLS connections, and links those of members to the server's nng socket.
+
+Anybody can open a connection and stay silent. So a handshake has little time, and only a few may be
+unfinished. At that limit, the host with the most of them loses its oldest one.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pynng
+import trio
+
+from raftd.scheduler.scheduler import Scheduler
+from raftd.transport import streams
+from raftd.transport.errors import WrongCertificate
+from raftd.transport.guests import Guests, receive_request
+from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
+from raftd.transport.listening import Stop, bind
+from raftd.transport.tls import Session, Tls
+from raftd.wire.address import Address
+
+log = logging.getLogger("raftd.transport")
+
+PATIENCE = 5.0
+"""Seconds until a member must have sent its greeting, or a guest its request."""
+MAX_UNFINISHED = 64
+_PAUSE_AFTER_FAILURE = 0.1
+
+
+class Acceptor:
+    """Each connection is a task of `nursery`. `nng` must stay open until they have ended."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        nursery: trio.Nursery,
+        nng: pynng.Socket,
+        tls: Tls,
+        guests: Guests,
+    ) -> None:
+        self._scheduler = scheduler
+        self._nursery = nursery
+        self._nng = nng
+        self._tls = tls
+        self._guests = guests
+        self.links: dict[int, Link] = {}
+        """By their numbers."""
+        self._unfinished: dict[trio.CancelScope, str] = {}
+        """The IP address of each, oldest first."""
+        self._closed = 0
+
+    def listen(self, address: Address) -> tuple[Stop, int]:
+        """See `listening.Listen`."""
+        listener, port = bind(address)
+        self._nursery.start_soon(self._accept, listener)
+
+        def stop() -> None:
+            trio.lowlevel.notify_closing(listener)
+            listener.close()
+
+        return stop, port
+
+    async def _accept(self, listener: socket.socket) -> None:
+        """One connection in each turn, so that handshakes cannot stall the node."""
+        while listener.fileno() != -1:
+            try:
+                await trio.lowlevel.wait_readable(listener)
+                plain, (ip, *_) = listener.accept()
+            except (BlockingIOError, ConnectionError, trio.ClosedResourceError):
+                continue
+            except OSError:  # too many open files, for example
+                await trio.sleep(_PAUSE_AFTER_FAILURE)
+            else:
+                self._nursery.start_soon(self._serve, plain, ip.removeprefix("::ffff:"))
+
+    async def _serve(self, plain: socket.socket, ip: str) -> None:
+        try:
+            with plain, ExitStack() as stack:
+                with self._limited(ip) as limit:
+                    await trio.lowlevel.wait_readable(plain)
+                    sock = stack.enter_context(streams.encrypted(plain, self._context()))
+                    caller = await self._greet(sock, self._tls.own)
+                if limit.cancelled_caught:
+                    self._count_closed(ip)
+                elif isinstance(caller, bytes):
+                    await self._guests.answer(sock, caller, ip)
+                elif self._tls.accepts(caller):  # trust may have changed meanwhile
+                    link = Link(self._scheduler, self._nng, sock, caller)
+                    self.links[link.number] = link
+                    stack.callback(self.links.pop, link.number)
+                    await link.run()
+        except (OSError, WrongCertificate) as error:
+            log.debug("closed a connection from %s: %s", ip, str(error))
+
+    def _context(self) -> ssl.SSLContext:
+        has_guests = self._guests.handler is not None and self._tls.trust.listed
+        mode = ssl.CERT_OPTIONAL if has_guests else ssl.CERT_REQUIRED
+        return self._tls.context(ssl.PROTOCOL_TLS_SERVER, mode)
+
+    async def _greet(self, sock: ssl.SSLSocket, own: str) -> Session | bytes:
+        """A member's session, or a guest's request. Raises OSError, WrongCertificate."""
+        await streams.shake_hands(sock)
+        if sock.getpeercert(binary_form=True) is None:
+            return await receive_request(sock)
+        try:
+            session = self._tls.identify(sock, own)
+        except WrongCertificate as error:
+            await streams.send(sock, REFUSAL + error.why.encode())
+            raise
+        await streams.send(sock, REP_GREETING)
+        if await streams.receive(sock, len(REQ_GREETING)) != REQ_GREETING:
+            raise OSError("it does not speak the protocol of raftd")
+        return session
+
+    @contextmanager
+    def _limited(self, ip: str) -> Iterator[trio.CancelScope]:
+        if len(self._unfinished) >= MAX_UNFINISHED:
+            ((most, _),) = Counter(self._unfinished.values()).most_common(1)
+            oldest = next(each for each, source in self._unfinished.items() if source == most)
+            del self._unfinished[oldest]
+            oldest.cancel()
+        with trio.move_on_after(PATIENCE) as scope:
+            self._unfinished[scope] = ip
+            try:
+                yield scope
+            finally:
+                self._unfinished.pop(scope, None)
+
+    def _count_closed(self, ip: str) -> None:
+        self._closed += 1
+        if self._closed.bit_count() == 1:
+            log.warning(
+                "closed %d connections so far that sent nothing valid, the last from %s; let a"
+                " firewall admit only members",
+                self._closed,
+                ip,
+            )

@@ -1,0 +1,206 @@
+"""`TlsDialer` and `PlainDialer`: keep an nng socket connected to one node, or say why they cannot.
+
+A dialer is a task that makes one attempt after the other. It closes the nng socket when it ends.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from abc import ABC, abstractmethod
+from contextlib import ExitStack, closing
+
+import msgspec
+import pynng
+import trio
+
+from raftd.scheduler.scheduler import Scheduler
+from raftd.transport import streams
+from raftd.transport.connections import Connections
+from raftd.transport.errors import NotConnected, Rejected, WrongCertificate
+from raftd.transport.hosts import Host, reason_of
+from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
+from raftd.transport.tls import Session, Tls
+
+PAUSES = (0.02, 0.25)
+"""Seconds between two attempts: at first, and at most."""
+PAUSE_AFTER_HANDSHAKE = 0.5
+"""The same after a certificate was rejected, which costs both ends more CPU time."""
+HANDSHAKE_TIMEOUT = 5.0
+LONG = 0.9
+"""After this many seconds, an attempt counts as unanswered, and a connection as stable."""
+_CONNECTIONS = 4
+"""One connection, and others that are about to close."""
+_MAX_REASON_BYTES = 200
+
+
+class Dialer(ABC):
+    def __init__(self, scheduler: Scheduler, nng: pynng.Socket, host: Host) -> None:
+        self.host = host
+        self.trouble: str | None = None
+        """Why the last attempt has failed."""
+        self.is_rejected = False
+        """It has failed because of this node's certificate."""
+        self.link: Link | None = None
+        """The newest encrypted connection, also after it has ended."""
+        self._scheduler = scheduler
+        self._nng = nng
+        self._connections = Connections(nng, _CONNECTIONS)
+        self._life = trio.CancelScope()
+        self._attempt = trio.CancelScope()
+        self._began = trio.current_time()
+        scheduler.in_task(self._run)
+
+    @property
+    def is_connected(self) -> bool:
+        return bool(self._connections) and not self._attempt.cancel_called
+
+    def redial(self) -> None:
+        """Give up the connection, or the attempt to make one, and start again."""
+        self._attempt.cancel()
+
+    def close(self) -> None:
+        self._life.cancel()
+
+    @abstractmethod
+    async def diagnose(self) -> None:
+        """Bring `trouble` up to date."""
+
+    @abstractmethod
+    async def _connect(self) -> None:
+        """Returns when the connection has ended. Raises NotConnected."""
+
+    async def _run(self) -> None:
+        pause = PAUSES[0]
+        with self._life, closing(self._nng):
+            while True:
+                with trio.CancelScope() as self._attempt:
+                    self._began = trio.current_time()
+                    try:
+                        await self._connect()
+                    except NotConnected as error:
+                        self.trouble, self.is_rejected = str(error), isinstance(error, Rejected)
+                        if isinstance(error, Rejected | WrongCertificate):
+                            pause = PAUSE_AFTER_HANDSHAKE
+                    if self._took_long:
+                        pause = PAUSES[0]
+                    await trio.sleep(pause)
+                    pause = min(2 * pause, PAUSES[1])
+                await trio.lowlevel.checkpoint()
+
+    @property
+    def _took_long(self) -> bool:
+        return trio.current_time() - self._began >= LONG
+
+
+class TlsDialer(Dialer):
+    """The certificate at the other end must be one of the member `name`."""
+
+    def __init__(
+        self, scheduler: Scheduler, nng: pynng.Socket, host: Host, tls: Tls, name: str
+    ) -> None:
+        super().__init__(scheduler, nng, host)
+        self._tls = tls
+        self._name = name
+
+    @property
+    def is_connected(self) -> bool:
+        return self.link is not None and self.link.is_open and super().is_connected
+
+    async def diagnose(self) -> None:
+        if not self.is_connected and self.trouble is None and self._took_long:
+            self.trouble = self.host.silence
+
+    async def _connect(self) -> None:
+        try:
+            sock, session = await open_tls(self.host, self._tls, self._name)
+        except trio.Cancelled:
+            if self._took_long:
+                self.trouble, self.is_rejected = self.host.silence, False
+            raise
+        with sock:
+            if not self._tls.accepts(session):  # trust may have changed meanwhile
+                return
+            try:
+                self.link = Link(self._scheduler, self._nng, sock, session)
+            except OSError as error:
+                raise NotConnected(reason_of(error)) from None
+            self.trouble, self.is_rejected = None, False
+            await self.link.run()
+
+
+async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Session]:
+    """Connect to the member `name`, and exchange the greetings. Raises NotConnected."""
+    if not tls.own:
+        raise NotConnected("it accepts only encrypted connections, and this node has no [tls]")
+    with await host.connect() as plain, ExitStack() as undo, trio.move_on_after(HANDSHAKE_TIMEOUT):
+        try:
+            sock = undo.enter_context(
+                streams.encrypted(plain, tls.context(ssl.PROTOCOL_TLS_CLIENT))
+            )
+            session = await _greet(sock, tls, name)
+        except OSError as error:
+            raise streams.explain(error, tls.unknown) from None
+        undo.pop_all()
+        host.confirm()
+        return sock, session
+    raise NotConnected("no answer to the TLS handshake")
+
+
+async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
+    """Raises NotConnected, OSError."""
+    own = tls.own
+    await streams.shake_hands(sock)
+    session = tls.identify(sock, own)
+    if session.other.name != name:
+        raise WrongCertificate(f"it is for {session.other.name!r}, not for {name!r}")
+    # Read first: after a refusal, a write could fail and hide the reason.
+    greeting = await streams.receive(sock, len(REP_GREETING))
+    if greeting == REFUSAL:
+        why = (await streams.receive_some(sock, _MAX_REASON_BYTES)).decode(errors="replace")
+        raise Rejected(why if why.isprintable() else repr(why))
+    if greeting != REP_GREETING:
+        raise NotConnected("it does not speak the protocol of raftd")
+    await streams.send(sock, REQ_GREETING)
+    return session
+
+
+class PlainDialer(Dialer):
+    """For tcp:// and ipc://, nng connects and reconnects by itself. But it would try only the first
+    address of a name, and it does not say why it fails. A short connection finds out both."""
+
+    async def diagnose(self) -> None:
+        trouble = None
+        if not self.is_connected:
+            with trio.move_on_after(HANDSHAKE_TIMEOUT) as waiting:
+                try:
+                    await self._probe()
+                except NotConnected as error:
+                    trouble = str(error)
+            if waiting.cancelled_caught:
+                trouble = self.host.silence
+        self.trouble = trouble
+
+    async def _connect(self) -> None:
+        address = self.host.address
+        url = await self._probe() if address.is_name else str(address)
+        try:
+            dialer = self._nng.dial(url, block=False)
+        except pynng.NNGException as error:
+            raise NotConnected(str(error).lower()) from None
+        with closing(dialer):
+            await trio.sleep_forever()
+
+    async def _probe(self) -> str:
+        """The URL, without a host name, at which something accepts connections. Raises
+        NotConnected."""
+        address = self.host.address
+        try:
+            if address.path:
+                with trio.socket.socket(socket.AF_UNIX) as local:
+                    await local.connect(address.path)
+                return str(address)
+            with await self.host.connect() as sock:
+                return str(msgspec.structs.replace(address, host=sock.getpeername()[0]))
+        except OSError as error:
+            raise NotConnected(reason_of(error)) from None

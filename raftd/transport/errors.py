@@ -1,0 +1,41 @@
+"""What can go wrong between nodes. Each message gives the reason, for people."""
+
+from __future__ import annotations
+
+
+class Unreachable(Exception):
+    """There was no response. If `sent` is False, the request never left."""
+
+    def __init__(self, reason: str, *, sent: bool = True) -> None:
+        super().__init__(reason)
+        self.sent = sent
+
+
+class NotConnected(Unreachable):
+    """An attempt to connect has failed."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason, sent=False)
+
+
+class WrongCertificate(NotConnected):
+    """This end rejects the certificate of the other one."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"its certificate is not trusted here: {why}")
+        self.why = why
+
+
+class Rejected(NotConnected):
+    """The other end rejects the certificate of this one."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"it does not trust the certificate of this node ({why})")
+
+
+class CannotListen(Exception):
+    """The address cannot be listened on."""
+
+
+class AddressInUse(CannotListen):
+    """Another program listens on this address."""

@@ -1,0 +1,132 @@
+"""`ask` and `Guests`: the one request of a caller without a certificate, such as a joining host.
+
+After the TLS handshake, the guest sends its request and the node its answer, each as a length
+(4 bytes, big-endian) and that many bytes. Then the connection ends. A guest never reaches nng.
+"""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import ExitStack
+
+import trio
+
+from raftd.transport import hosts, streams
+from raftd.transport.errors import NotConnected, Rejected, Unreachable, WrongCertificate
+from raftd.transport.tls import NOT_LISTED
+from raftd.transport.trust import fingerprint
+from raftd.wire.address import Address, AddressError, parse
+
+__all__ = ["GuestHandler", "Guests", "Unreachable", "WrongCertificate", "ask", "receive_request"]
+
+log = logging.getLogger("raftd.transport")
+
+GuestHandler = Callable[[bytes, str], Awaitable[bytes | None]]
+"""Takes a request and the guest's IP address. Returns the answer, or None for none."""
+
+MAX_REQUEST_BYTES = 4 << 10
+MAX_ANSWER_BYTES = 1 << 20
+MAX_GUESTS = 8
+"""Requests that are handled at a time. Further guests get no answer."""
+ANSWER_TIMEOUT = 15.0
+"""Seconds to handle a request and send the answer."""
+ASK_TIMEOUT = 25.0
+MIN_FINGERPRINT_BYTES = 16
+
+
+class Guests:
+    """The answering end."""
+
+    def __init__(self) -> None:
+        self.handler: GuestHandler | None = None
+        self._count = 0
+
+    async def answer(self, sock: ssl.SSLSocket, request: bytes, ip: str) -> None:
+        """Raises OSError."""
+        if self._count >= MAX_GUESTS:
+            return
+        self._count += 1
+        try:
+            with trio.move_on_after(ANSWER_TIMEOUT):
+                if (answer := await self._handle(request, ip)) is not None:
+                    await _send(sock, answer)
+        finally:
+            self._count -= 1
+
+    async def _handle(self, request: bytes, ip: str) -> bytes | None:
+        assert self.handler is not None
+        try:
+            return await self.handler(request, ip)
+        except Exception:
+            log.exception("a request from %s could not be handled", ip)
+            return None
+
+
+async def receive_request(sock: ssl.SSLSocket) -> bytes:
+    """Raises OSError."""
+    return await _receive(sock, MAX_REQUEST_BYTES)
+
+
+async def ask(address: str, fingerprints: Collection[bytes], request: bytes) -> bytes:
+    """Send `request` to the node at a tls+tcp:// address, and return its answer.
+
+    Raises WrongCertificate, and sends nothing, unless the fingerprint of the node's certificate
+    begins with one of `fingerprints`. Raises Unreachable for other failures.
+    """
+    if len(request) > MAX_REQUEST_BYTES:
+        raise NotConnected(f"the request has more than {MAX_REQUEST_BYTES} bytes")
+    try:
+        where = parse(address)
+    except AddressError as error:
+        raise NotConnected(str(error)) from None
+    if not where.is_encrypted:
+        raise NotConnected("its address is not encrypted")
+    expected = tuple(each for each in fingerprints if len(each) >= MIN_FINGERPRINT_BYTES)
+    sent = False
+    with trio.move_on_after(ASK_TIMEOUT):
+        try:
+            with await _connect(where, expected) as sock:
+                sent = True
+                await _send(sock, request)
+                return await _receive(sock, MAX_ANSWER_BYTES)
+        except OSError as error:
+            why = streams.explain(error)
+            if isinstance(why, Rejected):
+                raise NotConnected("it answers only members") from None
+            raise Unreachable(str(why), sent=sent) from None
+    raise Unreachable(f"no answer within {ASK_TIMEOUT:.0f} s", sent=sent)
+
+
+async def _connect(where: Address, expected: tuple[bytes, ...]) -> ssl.SSLSocket:
+    """Try each IP address until one has an expected certificate. Raises NotConnected, OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # the handshake still proves that the node has the key
+    ips = await hosts.resolve(where.host)
+    plain = await hosts.connect(where, ips)
+    while True:
+        with plain, ExitStack() as undo:
+            tried = plain.getpeername()[0]
+            sock = undo.enter_context(streams.encrypted(plain, context))
+            await streams.shake_hands(sock)
+            if fingerprint(sock.getpeercert(binary_form=True) or b"").startswith(expected):
+                undo.pop_all()
+                return sock
+        ips.remove(tried if tried in ips else ips[0])
+        try:
+            plain = await hosts.connect(where, ips)
+        except NotConnected:
+            raise WrongCertificate(NOT_LISTED) from None
+
+
+async def _send(sock: ssl.SSLSocket, data: bytes) -> None:
+    await streams.send(sock, len(data).to_bytes(4) + data)
+
+
+async def _receive(sock: ssl.SSLSocket, most: int) -> bytes:
+    size = int.from_bytes(await streams.receive(sock, 4))
+    if size > most:
+        raise OSError(f"its message has more than {most} bytes")
+    return await streams.receive(sock, size)

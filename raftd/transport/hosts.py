@@ -1,0 +1,128 @@
+"""`Host`: finds the IP addresses of a node, and opens a TCP connection to one of them.
+
+A name is looked up in a thread, and the lookup outlives the attempt that started it, so even a very
+slow name server is heard. Its last answer stays in use until there is a new one.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+import os
+import socket
+from collections.abc import Sequence
+
+import trio
+
+from raftd.scheduler.promise import Promise
+from raftd.scheduler.scheduler import Scheduler
+from raftd.transport.errors import NotConnected
+from raftd.wire.address import Address
+
+PATIENCE = 5.0
+"""Seconds to connect to one IP address."""
+HEAD_START = 0.25
+"""Seconds until the next address is tried as well (RFC 8305, section 5)."""
+FRESH = 1.0
+"""Seconds between two lookups of a name, at least."""
+NO_ANSWER = "no answer: check that the host is up and no firewall blocks the port"
+
+
+class Host:
+    def __init__(self, scheduler: Scheduler, address: Address) -> None:
+        self.address = address
+        self._scheduler = scheduler
+        self._ips = [] if address.is_name else [address.host]
+        self._lookup: Promise[None] = Promise.done(None)
+        self._looked = -math.inf
+        self._first = 0
+        self.unresolved = f"the name server has not answered for {address.host}"
+        """Why no IP address is known, if that is so."""
+
+    @property
+    def silence(self) -> str:
+        """Why an attempt to connect takes long."""
+        return NO_ANSWER if self._ips else self.unresolved
+
+    async def ips(self) -> list[str]:
+        """The known IP addresses. Waits for the name server only if there are none."""
+        is_due = self._lookup.is_done and trio.current_time() >= self._looked + FRESH
+        if is_due and self.address.is_name:
+            self._lookup = self._scheduler.in_task(self._look_up)
+        if not self._ips:
+            await self._lookup
+        return self._ips
+
+    async def connect(self) -> socket.socket:
+        """Raises NotConnected. Something else may answer at one of the addresses, so the next
+        attempt begins with another one, unless `confirm` is called."""
+        ips = await self.ips()
+        if not ips:
+            raise NotConnected(self.unresolved)
+        first = self._first % len(ips)
+        self._first += 1
+        return await connect(self.address, ips[first:] + ips[:first])
+
+    def confirm(self) -> None:
+        """The last connection has reached the right node."""
+        self._first -= 1
+
+    async def _look_up(self) -> None:
+        try:
+            self._ips = await resolve(self.address.host)
+        except NotConnected as error:
+            self.unresolved = str(error)
+        self._looked = trio.current_time()
+
+
+async def resolve(host: str) -> list[str]:
+    """At least one IP address, the preferred one first. Raises NotConnected."""
+    try:
+        found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except OSError as error:
+        raise NotConnected(f"this host cannot resolve the name {host} ({error.strerror})") from None
+    ips = dict.fromkeys(ipaddress.ip_address(each[4][0]) for each in found)
+    usable = [str(ip) for ip in ips if not (ip.version == 6 and ip.is_link_local)]
+    if not usable:
+        raise NotConnected(f"{host} has only link-local addresses, which are not supported")
+    return usable
+
+
+async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
+    """A non-blocking connection to the first of `ips` that answers. Raises NotConnected."""
+    connected: list[socket.socket] = []
+    reasons = dict.fromkeys(sorted(ips), NO_ANSWER)
+
+    async def attempt(ip: str, failed: trio.Event) -> None:
+        try:
+            with trio.move_on_after(PATIENCE), trio.socket.socket(family_of(ip)) as sock:
+                await sock.connect((ip, address.port))
+                connected.append(socket.socket(fileno=sock.detach()))
+                nursery.cancel_scope.cancel()
+        except OSError as error:
+            reasons[ip] = reason_of(error)
+        failed.set()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for ip in ips:
+                failed = trio.Event()
+                nursery.start_soon(attempt, ip, failed)
+                with trio.move_on_after(HEAD_START):
+                    await failed.wait()
+        if connected:
+            connected[0].setblocking(False)
+            return connected.pop(0)
+    finally:
+        for unused in connected:
+            unused.close()
+    each = (f"{why} ({ip})" if address.is_name else why for ip, why in reasons.items())
+    raise NotConnected("; ".join(each))
+
+
+def family_of(ip: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in ip else socket.AF_INET
+
+
+def reason_of(error: OSError) -> str:
+    return os.strerror(error.errno).lower() if error.errno else str(error)

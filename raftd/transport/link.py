@@ -1,0 +1,154 @@
+"""`Link`: copies bytes between a member's TLS connection and an nng socket (nng_socket(7)).
+
+nng gets one end of a socket pair, through a listener that has only this connection. So the number
+of the listener tells who has sent a message.
+
+Inside TLS, the bytes are those of nng's own TCP transport. They begin with a greeting from each
+end, which raftd exchanges as part of the handshake: in TLS 1.3, only that shows the caller that it
+was accepted. In place of its greeting, the answering end may send REFUSAL and a reason.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from contextlib import ExitStack, suppress
+
+import pynng
+import trio
+from pynng import lib
+from pynng.exceptions import check_err
+
+from raftd.scheduler.scheduler import Scheduler
+from raftd.transport import streams
+from raftd.transport.tls import Session
+
+REQ_GREETING = b"\0SP\0\0\x30\0\0"
+REP_GREETING = b"\0SP\0\0\x31\0\0"
+REFUSAL = b"refused:"
+"""As long as a greeting."""
+RECORD = 16 << 10
+"""The most bytes in a TLS record. Reading so many leaves none in OpenSSL, unseen by epoll."""
+PIECE = 4 * RECORD
+PIECES_IN_A_TURN = 16
+PARTING = 1.0
+"""Seconds for nng to notice the end. It does not while it has no room for another request."""
+_NOTHING = memoryview(b"")
+
+
+class Link:
+    """`run` must be called at once. The caller closes `outer` afterwards."""
+
+    def __init__(
+        self, scheduler: Scheduler, nng: pynng.Socket, outer: ssl.SSLSocket, session: Session
+    ) -> None:
+        """Raises OSError if the process lacks files or memory."""
+        self.session = session
+        self.is_open = True
+        self._scheduler = scheduler
+        self._outer = outer
+        self._greeting = REP_GREETING if isinstance(nng, pynng.Req0) else REQ_GREETING
+        self._scope = trio.CancelScope()
+        self._outward: _Copier | None = None
+        self._inner, self._listener = _attach(nng)
+        self.number: int = self._listener.id
+
+    def flush(self) -> None:
+        """Send what nng has just written, without waiting for the next turn."""
+        if self._outward is not None:
+            self._outward.copy()
+
+    def close(self) -> None:
+        self.is_open = False
+        self._scope.cancel()
+
+    async def run(self) -> None:
+        """Returns when the link is closed, by either end or by `close`."""
+        try:
+            with self._scope, suppress(OSError):
+                await streams.send(self._inner, self._greeting)
+                await streams.receive(self._inner, len(self._greeting))
+                inward = _Copier(self, self._scheduler, self._outer, self._inner)
+                self._outward = _Copier(self, self._scheduler, self._inner, self._outer)
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(inward.run)
+                    nursery.start_soon(self._outward.run)
+        finally:
+            self.is_open = False
+            self._outward = None
+            await self._detach()
+
+    async def _detach(self) -> None:
+        """nng leaks its end of the pair if the listener is closed while it sets up the connection.
+        So nng closes first."""
+        with suppress(OSError):
+            self._outer.shutdown(socket.SHUT_RDWR)
+        with self._inner, suppress(OSError), trio.move_on_after(PARTING) as parting:
+            parting.shield = True
+            self._inner.shutdown(socket.SHUT_WR)
+            while await streams.receive_some(self._inner, PIECE):
+                pass
+        self._listener.close()
+
+
+class _Copier:
+    """One direction. It copies in callbacks, and stops reading while the target is full."""
+
+    def __init__(
+        self, link: Link, scheduler: Scheduler, source: socket.socket, target: socket.socket
+    ) -> None:
+        self._link = link
+        self._scheduler = scheduler
+        self._source = source
+        self._target = target
+        self._piece = RECORD if isinstance(source, ssl.SSLSocket) else PIECE
+        self._rest = _NOTHING
+        self._full = trio.Event()
+
+    async def run(self) -> None:
+        with suppress(OSError):
+            while True:
+                self._scheduler.readable(self._source, self.copy)
+                try:
+                    self.copy()  # OpenSSL may have read more than the greeting
+                    await self._full.wait()
+                finally:
+                    self._scheduler.forget(self._source)
+                await streams.send(self._target, self._rest)
+                self._rest, self._full = _NOTHING, trio.Event()
+        self._link.close()
+
+    def copy(self) -> None:
+        if self._rest or not self._link.is_open:
+            return
+        try:
+            for _ in range(PIECES_IN_A_TURN):
+                data = self._source.recv(self._piece)
+                if not data:
+                    self._link.close()
+                elif rest := streams.send_now(self._target, data):
+                    self._rest = rest
+                    self._full.set()
+                if self._rest or len(data) < self._piece:
+                    return
+        except (BlockingIOError, ssl.SSLWantReadError):
+            pass
+        except OSError:
+            self._link.close()
+
+
+def _attach(nng: pynng.Socket) -> tuple[socket.socket, pynng.Listener]:
+    """A new connection to `nng`, and its listener. Raises OSError."""
+    inner, given = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    with given, ExitStack() as undo:
+        undo.callback(inner.close)
+        try:
+            listener = nng.listen("socket://")
+            undo.callback(listener.close)
+            check_err(lib.nng_listener_set_int(listener.listener, b"socket:fd", given.fileno()))
+        except pynng.NNGException as error:
+            raise OSError(str(error).lower()) from error
+        given.detach()
+        undo.pop_all()
+    inner.setblocking(False)
+    return inner, listener

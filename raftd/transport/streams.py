@@ -1,0 +1,98 @@
+"""Waits for non-blocking sockets, with or without TLS. Failures are OSError; `explain` words them.
+
+trio's SSLStream would need a task switch for each message, so a connection is an `ssl.SSLSocket`,
+which link.py can use from callbacks.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+import ssl
+from collections.abc import Callable
+from typing import TypeVar
+
+import trio
+
+from raftd.transport.errors import NotConnected, Rejected, WrongCertificate
+from raftd.transport.hosts import reason_of
+
+T = TypeVar("T")
+
+_UNKNOWN_ISSUER = {18, 19, 20, 21, 30}
+"""OpenSSL's X509_V_ERR_ codes for a certificate that nobody known here has signed."""
+
+
+def encrypted(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
+    """Take over a TCP connection. `shake_hands` must follow."""
+    sock.setblocking(False)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.getpeername()  # fails after a reset, where `wrap_socket` would leave its socket open
+    is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
+    return context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)
+
+
+async def shake_hands(sock: ssl.SSLSocket) -> None:
+    await _when_ready(sock, sock.do_handshake)
+
+
+async def receive_some(sock: socket.socket, most: int) -> bytes:
+    """Empty at the end."""
+    return await _when_ready(sock, lambda: sock.recv(most))
+
+
+async def receive(sock: socket.socket, count: int) -> bytes:
+    data = bytearray()
+    while len(data) < count:
+        more = await receive_some(sock, count - len(data))
+        if not more:
+            raise ConnectionResetError(errno.ECONNRESET, "closed")
+        data += more
+    return bytes(data)
+
+
+async def send(sock: socket.socket, data: bytes | memoryview) -> None:
+    while data := send_now(sock, data):
+        await trio.lowlevel.wait_writable(sock)
+
+
+def send_now(sock: socket.socket, data: bytes | memoryview) -> memoryview:
+    """Returns what did not fit. With TLS, exactly that must be sent next."""
+    rest = memoryview(data)
+    try:
+        while rest:
+            rest = rest[sock.send(rest) :]
+    except (BlockingIOError, ssl.SSLWantWriteError):
+        pass
+    return rest
+
+
+async def _when_ready(sock: socket.socket, attempt: Callable[[], T]) -> T:
+    await trio.lowlevel.checkpoint()
+    while True:
+        try:
+            return attempt()
+        except (BlockingIOError, ssl.SSLWantReadError):
+            wait = trio.lowlevel.wait_readable
+        except ssl.SSLWantWriteError:
+            wait = trio.lowlevel.wait_writable
+        await wait(sock)
+
+
+def explain(error: OSError, unknown: str = "") -> NotConnected:
+    """Why a handshake has failed. `unknown` is the text for a certificate of unknown origin."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        is_unknown = error.verify_code in _UNKNOWN_ISSUER
+        return WrongCertificate(unknown if is_unknown else error.verify_message.rstrip("."))
+    if isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
+        return NotConnected("it has closed the connection")
+    if not isinstance(error, ssl.SSLError):
+        return NotConnected(reason_of(error))
+    reason, _, alert = str(error.reason).partition("ALERT_")
+    why = alert.replace("_", " ").lower()
+    if "certificate" in why or why in {"unknown ca", "access denied", "decrypt error"}:
+        return Rejected(why)
+    if alert:
+        return NotConnected(f"it has refused the TLS handshake ({why})")
+    return NotConnected(f"it does not speak TLS ({reason})")
