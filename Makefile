@@ -87,13 +87,12 @@ bench-growth: $(VENV)/raftd.stamp
 		$(call option,SECONDS,seconds) $(call option,DIRECTORY,directory)
 
 # The package is built from a copy: nothing but dist/ is left behind, nothing but the copy is built.
-# Only the two `fetch` need the network. Debian's own Python is meant, not one found in PATH.
+# Only `fetch` needs the network. Debian's own Python is meant, not one found in PATH.
 deb:
 	@command -v dpkg-buildpackage >/dev/null && dpkg-checkbuilddeps || { \
 		echo 'To build the package: apt-get install build-essential && apt-get build-dep ./' >&2; \
 		exit 1; }
 	PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 packaging/carry.py fetch
-	PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 packaging/extension.py fetch
 	rm -rf build/deb
 	mkdir -p build/deb/raftd dist
 	cp -r LICENSE README.md CHANGELOG.md pyproject.toml debian docs etc packaging raftctl raftd \
@@ -120,7 +119,6 @@ lock: $(VENV)/dev.stamp
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -o $(LOCK).txt pyproject.toml
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -c $(LOCK).txt --extra dev -o $(LOCK)-dev.txt pyproject.toml
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -c $(LOCK).txt -c $(LOCK)-dev.txt -o $(LOCK)-bench.txt $(LOCK)-bench.in
-	$(if $(UPGRADE),$(BIN)/python packaging/extension.py lock)
 
 clean:
 	rm -rf $(VENV) build dist packaging/wheels *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis \

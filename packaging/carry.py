@@ -5,8 +5,9 @@ the lock (requirements.txt), in a directory that no other program uses. Only cff
 
     python3 packaging/carry.py fetch               packages in the lock -> packaging/wheels
     python3 packaging/carry.py unpack DIRECTORY    packaging/wheels -> modules below DIRECTORY
+    python3 packaging/carry.py sources DIRECTORY   packaging/wheels -> DIRECTORY/pynng, to compile
 
-`unpack` needs no network. Whenever a file is read, its SHA-256 must be in the lock. This script
+Only `fetch` needs the network. Whenever a file is read, its SHA-256 must be in the lock. The script
 uses only the standard library.
 """
 
@@ -18,6 +19,7 @@ import io
 import os
 import platform
 import re
+import shutil
 import sys
 import tarfile
 import urllib.parse
@@ -31,7 +33,7 @@ WHEELS = Path(__file__).parent / "wheels"
 PYTHONS = ("cp311", "cp313")
 """The Pythons of Debian 12 and 13. The package has extensions for both."""
 FROM_SOURCE = {"pynng"}
-"""Packages whose extension is compiled for the Debian package: see extension.py."""
+"""Packages whose extension is compiled for the Debian package: see CMakeLists.txt."""
 FROM_DEBIAN = {"cffi", "pycparser"}
 """Packages that are left out, because python3-cffi-backend is enough."""
 UNWANTED_DIRECTORIES = {"_tests", "tests", "_tools", "include"}
@@ -48,8 +50,13 @@ def main(arguments: list[str]) -> None:
         case ["unpack", directory]:
             for package, version, hashes in pins(LOCK):
                 unpack_package(package, version, hashes, Path(directory))
+        case ["sources", directory]:
+            for package, version, hashes in pins(LOCK):
+                if package in FROM_SOURCE:
+                    shutil.unpack_archive(fetched(package, version, hashes)[0], directory)
+                    Path(directory, f"{package}-{version}").rename(Path(directory, package))
         case _:
-            sys.exit(f"usage: {sys.argv[0]} fetch | unpack DIRECTORY")
+            sys.exit(f"usage: {sys.argv[0]} fetch | unpack DIRECTORY | sources DIRECTORY")
 
 
 def pins(lock: Path) -> Iterator[tuple[str, str, set[str]]]:
@@ -106,7 +113,7 @@ def wanted(package: str, version: str, names: Collection[str]) -> list[str]:
     """Choose from the names of a package's files: the wheel for all machines, otherwise the wheels
     for this one, otherwise the source. Returns nothing if some of them are missing."""
     stem = f"{package.replace('-', '_')}-{version}"
-    source = [name for name in names if name in {f"{stem}.tar.gz", f"{stem}.tar.bz2"}]
+    source = [name for name in names if name == f"{stem}.tar.gz"]
     if package in FROM_SOURCE:
         return source
     own = sorted(name for name in names if name.startswith(f"{stem}-"))

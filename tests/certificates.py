@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -45,6 +46,11 @@ def revoke(directory: Path, *names: str) -> None:
 
 def files(directory: Path, name: str) -> TlsFiles:
     return TlsFiles(directory / "ca.pem", directory / f"{name}.pem", directory / f"{name}.key")
+
+
+def client_of(directory: Path, name: str) -> ssl.SSLContext:
+    """A context that connects with the certificate of `name`."""
+    return credentials._context(ssl.PROTOCOL_TLS_CLIENT, files(directory, name))
 
 
 def of(directory: Path, name: str) -> Credentials:

@@ -56,8 +56,9 @@ USUAL_MEMBERS = 5
 PAUSE_WITHOUT_SPACE = 1.0
 """Seconds to wait before the process ends because of a full disk."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
-FORWARDED_ANSWER_BYTES = 1 << 20
-"""More than the results of the commands in one message: MAX_FORWARDED results of 1 KiB."""
+ALWAYS_ACCEPTED_BYTES = 2 << 20
+"""Entries of this size pass between nodes whatever their limits are. It is also more than the
+results of the commands in one message: MAX_FORWARDED results of 1 KiB."""
 MESSAGE_OVERHEAD_BYTES = 64 << 10
 """More than a message contains besides its entries, commands or chunk."""
 
@@ -188,7 +189,7 @@ def _transport(scheduler: Scheduler, config: Config, own: Credentials | None) ->
         scheduler,
         config.listen,
         max_message_bytes=MESSAGE_OVERHEAD_BYTES
-        + max(limits.append_bytes, limits.entry_bytes, FORWARDED_ANSWER_BYTES),
+        + max(limits.append_bytes, limits.entry_bytes, ALWAYS_ACCEPTED_BYTES),
         receivers=RECEIVERS_PER_PEER * max(USUAL_MEMBERS, len(config.members)),
         credentials=own,
         allow_plaintext=config.allow_plaintext,

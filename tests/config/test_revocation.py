@@ -52,7 +52,7 @@ def test_text_that_is_not_a_list_is_refused(place: Path, text: str) -> None:
 
 
 def test_a_certificate_or_two_lists_are_refused(place: Path) -> None:
-    """nng would use both parts."""
+    """Nodes would use both parts."""
     assert refusal(place, (place / "ca.pem").read_text()).startswith("this is not a list")
     assert refusal(place, 2 * made(place, "node3")).startswith("this is not a list")
 

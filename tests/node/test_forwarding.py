@@ -11,7 +11,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.daemon.daemon import FORWARDED_ANSWER_BYTES
 from raftd.errors import NoQuorum, OutcomeUnknown
 from raftd.node.requests import writes
 from raftd.raft.log import EntryType
@@ -245,7 +244,7 @@ async def test_the_answer_to_the_most_commands_fits_into_a_message(
         assert isinstance(answer, ForwardResponse)
         results = [commands.decode_result(result) for result in answer.results]
         assert {type(result) for result in results} == {Decided}
-        assert len(msgspec.msgpack.encode(answer)) < FORWARDED_ANSWER_BYTES
+        assert len(msgspec.msgpack.encode(answer)) < 1 << 20, "nodes of every release accept this"
 
 
 async def test_a_message_with_too_many_commands_is_not_read(

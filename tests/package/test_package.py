@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.package.conftest import MEMBERS, NEXT_VERSION
@@ -113,14 +111,13 @@ def test_other_python_programs_do_not_see_the_modules_of_the_package(host: Machi
     assert paths == "raftctl 0.2.0\nraftd 0.2.0"
 
 
-def test_the_tls_library_is_the_one_that_is_pinned(host: Machine) -> None:
-    pinned = (Path(__file__).parents[2] / "packaging" / "mbedtls.txt").read_text().split()[0]
+def test_the_package_has_no_tls_library_of_its_own(host: Machine) -> None:
     script = (
         "import sys; sys.path.insert(0, '/usr/lib/raftd'); from pynng import ffi, lib;"
-        " print(ffi.string(lib.nng_tls_engine_description()).decode())"
+        " print(ffi.string(lib.nng_tls_engine_name()).decode())"
     )
     found = host.out("python3", "-I", "-B", "-c", script)
-    assert found == f"Mbed TLS {pinned.removeprefix('mbedtls==')}"
+    assert found == "none"
 
 
 def test_everything_is_compiled_so_that_commands_start_at_once(host: Machine) -> None:

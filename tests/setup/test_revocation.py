@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import ask, make, needs_openssl, of
+from tests.certificates import ask, client_of, make, needs_openssl
 
 pytestmark = needs_openssl
 
@@ -41,7 +41,7 @@ def refusal(place: Path, own: Path, name: str) -> str | None:
     server.load_cert_chain(place / "node1.pem", place / "node1.key")
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
-        of(own, name).client.wrap_bio(back, there, server_hostname="node1"),
+        client_of(own, name).wrap_bio(back, there, server_hostname="node1"),
         server.wrap_bio(there, back, server_side=True),
     ]
     while ends:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pynng
 
 from raftd.config.credentials import Credentials
-from raftd.transport import tls
 from tests.certificates import make, needs_openssl, of
 from tests.system.certified import issue
 from tests.system.cluster import CALM, Cluster
@@ -13,6 +12,7 @@ from tests.system.members import change
 from tests.system.node import Node
 from tests.system.test_tls import encrypted
 from tests.system.waiting import wait_until
+from tests.transport.keys import nng_tls
 
 pytestmark = needs_openssl
 
@@ -20,7 +20,7 @@ pytestmark = needs_openssl
 def gets_in(node: Node, credentials: Credentials) -> bool:
     """True if `node` accepts a connection with these credentials."""
     with pynng.Req0() as socket:
-        socket.tls_config = tls.dialling(credentials, node.name)
+        socket.tls_config = nng_tls(credentials, node.name)
         try:
             socket.dial(node.settings["listen"], block=True)
         except pynng.NNGException:

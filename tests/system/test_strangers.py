@@ -5,7 +5,6 @@ from __future__ import annotations
 import pynng
 
 from raftd.config.credentials import Credentials
-from raftd.transport import tls
 from raftd.wire import codec
 from raftd.wire.client_messages import FailedResponse, RefusedResponse
 from raftd.wire.codec import Envelope
@@ -16,6 +15,7 @@ from tests.system.cluster import CALM, Cluster
 from tests.system.members import change
 from tests.system.node import Node
 from tests.system.test_tls import encrypted
+from tests.transport.keys import nng_tls
 
 
 def assert_refused(node: Node, name: str, credentials: Credentials | None = None) -> None:
@@ -23,7 +23,7 @@ def assert_refused(node: Node, name: str, credentials: Credentials | None = None
     before = node.wait_until_up()
     with pynng.Req0(recv_timeout=10_000, send_timeout=10_000) as socket:
         if credentials is not None:
-            socket.tls_config = tls.dialling(credentials, node.name)
+            socket.tls_config = nng_tls(credentials, node.name)
         socket.dial(node.settings["listen"], block=True)
         for message in questions():
             cluster_id = bytes.fromhex(before["cluster_id"])

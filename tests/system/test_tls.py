@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import make, needs_openssl, of
+from tests.certificates import client_of, make, needs_openssl
 from tests.history import Recorder
 from tests.system.certified import issue
 from tests.system.client import CallError
@@ -117,7 +117,7 @@ def _serial_number(node: Node, place: Path) -> object:
     try:
         with (
             socket.create_connection(("127.0.0.1", port), timeout=10) as plain,
-            of(place, "node3").client.wrap_socket(plain, server_hostname=node.name) as stream,
+            client_of(place, "node3").wrap_socket(plain, server_hostname=node.name) as stream,
         ):
             return (stream.getpeercert() or {})["serialNumber"]
     except OSError:
