@@ -110,16 +110,17 @@ def fetched(package: str, version: str, hashes: set[str]) -> list[Path]:
 
 
 def wanted(package: str, version: str, names: Collection[str]) -> list[str]:
-    """Choose from the names of a package's files: the wheel for all machines, otherwise the wheels
-    for this one, otherwise the source. Returns nothing if some of them are missing."""
+    """Choose from the names of a package's files: one wheel for all Pythons, otherwise the wheels
+    for each, otherwise the source. Returns nothing if some of them are missing."""
     stem = f"{package.replace('-', '_')}-{version}"
     source = [name for name in names if name == f"{stem}.tar.gz"]
     if package in FROM_SOURCE:
         return source
     own = sorted(name for name in names if name.startswith(f"{stem}-"))
     pure = [name for name in own if re.search(r"-py3[^-]*-none-any\.whl$|-py2\.py3-none", name)]
-    if pure:
-        return pure[:1]
+    stable = r"-cp3(\d|10|11)-abi3-manylinux.*_" + platform.machine() + r"\.whl$"
+    if for_all_pythons := [name for name in own if re.search(stable, name)] or pure:
+        return for_all_pythons[:1]
     tag = r"-{0}-{0}-manylinux.*_" + platform.machine() + r"\.whl$"
     built = [name for python in PYTHONS for name in own if re.search(tag.format(python), name)]
     return built if len(built) == len(PYTHONS) else source

@@ -20,7 +20,9 @@ from tests.package.machine import hierarchies
 
 PACKAGE = "RAFTD_PACKAGE"
 """The environment variable with the package to test."""
-PACKAGES = "systemd,systemd-sysv,dbus,openssl,python3,python3-anyio,python3-cffi-backend"
+PACKAGES = (
+    "systemd,systemd-sysv,dbus,libnghttp2-14,openssl,python3,python3-anyio,python3-cffi-backend"
+)
 SUITES = ("bookworm", "trixie")
 TOOLS = ("mmdebstrap", "systemd-nspawn", "nsenter", "unshare", "ip", "dpkg-deb")
 MEMORY = Path("/dev/shm")
