@@ -11,7 +11,7 @@ import random
 import signal
 import time
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
@@ -32,9 +32,9 @@ from raftd.errors import Refused
 from raftd.exit_status import ExitStatus
 from raftd.journal import events as journal
 from raftd.journal import levels as logs
-from raftd.node.applying import restoring
 from raftd.node.core import NodeSettings
 from raftd.node.node import Node
+from raftd.node.start import open_data
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
 from raftd.scheduler.scheduler import Scheduler
@@ -91,42 +91,21 @@ def run(config: Config) -> int:
 
 
 def _open(config: Config) -> tuple[Disk, SqliteState]:
-    """Open the disk and the state machine. The state then includes the snapshot, and nothing that
-    is missing in the log."""
     formats.prepare(config.data_dir, config.name)
-    stores: list[SqliteState] = []
-
-    def last_applied() -> int:
-        stores.append(SqliteState(config.data_dir / "state"))
-        return stores[0].last_applied
-
-    try:
-        disk = Disk.open(
-            config.data_dir,
-            name=config.name,
-            cluster_id=configuration.cluster_id(config),
-            initial=_initial(config),
-            membership_index=config.join.index if config.join is not None else 0,
-            segment_bytes=config.limits.segment_bytes,
-            tail_bytes=config.limits.log_memory_bytes,
-            last_applied=last_applied,
-        )
-    except BaseException:
-        for store in stores:
-            store.close()
-        raise
-    level = logging.INFO if disk.identity.life == 1 else logging.WARNING
-    for note in disk.notes:
-        logging.getLogger("raftd.storage").log(level, "%s", note)
-    store = stores[0]
-    if disk.snapshot_file and store.last_applied < disk.snapshot.last_included_index:
-        try:
-            restoring.restore(store, disk.snapshot_file, disk.snapshot.last_included_index)
-        except BaseException:
-            store.close()
-            _close_disk(disk, clean=False)
-            raise
-    return disk, store
+    open_disk = partial(
+        Disk.open,
+        config.data_dir,
+        name=config.name,
+        cluster_id=configuration.cluster_id(config),
+        initial=_initial(config),
+        membership_index=config.join.index if config.join is not None else 0,
+        segment_bytes=config.limits.segment_bytes,
+        tail_bytes=config.limits.log_memory_bytes,
+    )
+    with ExitStack() as on_failure:
+        opened = open_data(open_disk, partial(SqliteState, config.data_dir / "state"), on_failure)
+        on_failure.pop_all()
+    return opened
 
 
 def _initial(config: Config) -> Configuration:

@@ -62,9 +62,11 @@ class Coincidences:
             self._wait_for_successor(leader, self._world.now + seconds)
 
     def _wait_for_successor(self, old: Process, end: float) -> None:
+        if self._world.healed:
+            return
         new = self._world.leader()
         if new is None or new is old or new.state.commit_index < new.state.term_start_index:
-            if self._world.now < end and not self._world.healed:
+            if self._world.now < end:
                 self._world.after(POLL, self._wait_for_successor, old, end)
             return
         self._nemesis.run_clock(old.host, 1.0)

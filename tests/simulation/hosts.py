@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
 from typing import TYPE_CHECKING
 
-from raftd.node.applying import restoring
+from raftd.node.start import open_data
 from raftd.storage.disk import (
     DirectoryDamaged,
     DirectoryMismatch,
@@ -51,10 +53,17 @@ class Hosts:
             self._world.nursery.start_soon(Process(self._world, host, disk, machine).run)
 
     def _open(self, host: Host) -> tuple[WatchedDisk, Machine]:
-        """As raftd.daemon.daemon."""
-        world = self._world
         machine = host.machine or Machine(host.files)
         machine.files = host.files
+        before = machine.last_applied
+        # Nothing is closed after a failure: the process is dead, and `host` keeps the state.
+        disk, _ = open_data(partial(self._open_disk, host, machine), lambda: machine, ExitStack())
+        if machine.last_applied != before:
+            self._world.outcomes.copied(host.name, machine)
+        return disk, machine
+
+    def _open_disk(self, host, machine, last_applied):
+        world = self._world
         disk = WatchedDisk.open(
             DATA,
             name=host.name,
@@ -63,7 +72,7 @@ class Hosts:
             membership_index=host.membership_index,
             segment_bytes=world.plan.segment_bytes,
             tail_bytes=world.plan.settings.tail_bytes,
-            last_applied=lambda: machine.last_applied,
+            last_applied=last_applied,
             files=host.files,
         )
         assert isinstance(disk, WatchedDisk)
@@ -72,11 +81,7 @@ class Hosts:
         world.say(f"{host.name} begins life {disk.identity.life}; {' '.join(disk.notes)}")
         world.checker.recovers(host, disk.recovered)
         host.durable.accept(disk.recovered, list(disk.recovered.configurations))
-        file = disk.snapshot_file
-        if file is not None and machine.last_applied < disk.snapshot.last_included_index:
-            restoring.restore(machine, file, disk.snapshot.last_included_index)
-            world.outcomes.copied(host.name, machine)
-        return disk, machine
+        return disk
 
     # ---- ends
 
