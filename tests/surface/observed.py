@@ -1,0 +1,136 @@
+"""Runs a node of the tree in the working directory, and prints the exit status and the JSON fields
+of commands, one fact on each line. A command that the tree does not have gives no facts."""
+
+import io
+import json
+import os
+import shlex
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
+from importlib import import_module
+from pathlib import Path
+
+from raftctl.cli import main
+
+STORE = """
+kv put a 1; kv put --base64 /w== /w==; kv put b 1; kv cas a --expect 1 2; kv cas a --expect 7 8
+kv cas c --absent new; kv cas d --expect-revision 0 new; kv cas d --expect new --delete
+kv delete b; kv delete none; kv get a; kv get a --stale; kv get none; kv range; kv range --keys-only
+kv put --ttl 1h e 1; kv history a --patch; kv history e; kv revert a --to {revision}
+kv txn --if-value c new --get c --put f 1; kv txn --if-absent c --else-get c; kv delete f --prefix
+state --at {revision}; state --at 999999; log show {revision}; log show 999999; log tail; log info
+snapshot take; snapshot list
+snapshot save backup; snapshot inspect backup; snapshot inspect none
+status; status --check; members; leader; leader transfer node1; leader transfer none
+members remove node1; members remove none; reseed; undrain; --socket none status
+members add node2 {other} --learner --dry-run; version; reload
+"""
+HOSTS = """
+once job --every 1h; once job --every 60min; jobs; jobs ended; jobs none
+locks; locks check held {token}; locks check held 1; units; units move app node1
+kv put raftd/reboot '{{"node":"node1","boot":"b","drained":false}}'; reboot --status
+locks break held --reason why
+"""
+LAST = "members add node2 {other} --learner; members remove node2; drain"
+VARYING = {"warnings", "problem", "leftovers"}
+"""What these hold depends on the load of the machine."""
+
+
+def fields(value, path=""):
+    if isinstance(value, dict):
+        for name in value.keys() - VARYING:
+            yield from fields(value[name], f"{path}.{name}")
+    elif isinstance(value, list):
+        yield f"{path}: list"
+        for each in value:
+            yield from fields(each, f"{path}[]")
+    elif value is not None:
+        yield f"{path}: {type(value).__name__}"
+
+
+def report(call, text):
+    for line in text.splitlines():
+        for field in fields(json.loads(line)):
+            print(f"run {call} -> {field}")
+
+
+def raftctl(call):
+    out = io.TextIOWrapper(io.BytesIO())
+    with redirect_stdout(out), redirect_stderr(io.TextIOWrapper(io.BytesIO())):
+        status = main(["-o", "json", "--timeout", "30", *shlex.split(call)])
+    return int(status), out.buffer.getvalue()
+
+
+def run(calls, **values):
+    for call in calls.strip().replace("\n", "; ").split("; "):
+        status, text = raftctl(call.format(**values))
+        if status != 2:
+            print(f"run raftctl {call} -> status {status}")
+            report(f"raftctl {call}", text)
+
+
+@contextmanager
+def process(call):
+    command = [sys.executable, "-u", "-m", *call.split()]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as running:
+        try:
+            yield running
+        finally:
+            running.terminate()
+
+
+def whole(call):
+    with process(call) as running:
+        report(call, running.stdout.read())
+        print(f"run {call} -> status {running.wait()}")
+
+
+def hosts():
+    whole("raftctl --timeout 30 once ended --every 1h -- false")
+    with process("raftctl --timeout 30 -o json kv watch a --from 1") as watch:
+        report("raftctl kv watch", watch.stdout.readline())
+    with import_module("raftd.client").Client(timeout=30) as client, client.lease(600) as lease:
+        token = client.put(f"held/{lease.id:x}", "process", lease=lease).revision
+        client.put(f"raftd/units/app.service/{lease.id:x}", "runs", lease=lease)
+        whole("raftctl --timeout 30 lock --wait 0 held -- true")
+        run(HOSTS, token=token)
+
+
+def address(stack):
+    """A port that stays reserved, though the node may listen on it."""
+    reserved = stack.enter_context(socket.socket())
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    return f"tcp://127.0.0.1:{reserved.getsockname()[1]}"
+
+
+def observe(stack):
+    has_locks = Path("raftctl/commands/lock.py").exists()
+    top = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftd-test-"))
+    os.chdir(top)
+    os.environ["RAFTD_SOCKET"] = f"{top}/socket"
+    own, other = address(stack), address(stack)
+    Path("node1.toml").write_text(
+        f'data_dir = "{top}/data"\nsocket = "{top}/socket"\nallow_plaintext = true\nlog = "error"\n'
+        f'check_interval_ms = 3_600_000\n[members]\nnode1 = "{own}"\n'
+    )
+    with process("raftd run --config node1.toml") as node:
+        while (first := raftctl("kv put a 0"))[0]:
+            assert node.poll() is None
+            time.sleep(0.1)
+        run(STORE, revision=json.loads(first[1])["revision"], other=other)
+        if has_locks:
+            hosts()
+        run(LAST, other=other)
+        raftctl("drain --force --timeout 1")  # waits in vain for a successor, but only once
+        run("drain --force")
+    whole("raftd inspect data --json")
+
+
+if __name__ == "__main__":
+    with ExitStack() as stack:
+        observe(stack)

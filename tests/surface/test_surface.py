@@ -1,0 +1,28 @@
+"""Nothing that a release has offered disappears."""
+
+import pytest
+
+from tests.surface import HERE, ROOT, breaks, facts, recorded
+
+
+@pytest.mark.system
+def test_the_surface_of_every_release_is_still_there():
+    now = facts(ROOT, "declared") | facts(ROOT, "observed")
+    superseded = recorded(HERE / "superseded.txt")
+    releases = sorted(HERE.glob("releases/*.txt"))
+    assert releases
+    found = [
+        f"{file.stem}: {each}"
+        for file in releases
+        for each in breaks(recorded(file) - superseded, now)
+    ]
+    assert not found, "\n".join(found)
+
+
+def test_only_a_loss_or_a_new_demand_is_a_break():
+    before = {"put", "put --ttl", "put needs key"}
+    assert breaks(before, {"put", "put --ttl", "put --new", "get", "get needs key"}) == []
+    assert breaks(before, {"put", "put needs key", "put needs value"}) == [
+        "gone: put --ttl",
+        "new: put needs value",
+    ]
