@@ -61,11 +61,16 @@ def cache() -> Path:
 def systems() -> dict[str, Path]:
     """Suite -> the tree of a minimal system. Missing ones are made, all at the same time."""
     with ThreadPoolExecutor() as pool:
-        return dict(zip(SUITES, pool.map(_system, SUITES), strict=True))
+        return dict(zip(SUITES, pool.map(system, SUITES), strict=True))
 
 
-def _system(suite: str) -> Path:
-    recipe = hashlib.sha256(" ".join((suite, *_OPTIONS)).encode()).hexdigest()[:12]
+def system(suite: str, *packages: str) -> Path:
+    """The tree of a minimal system that also has `packages`."""
+    options = [*_OPTIONS]
+    if packages:  # their files stay in apt's cache, so that tests can install them again
+        options += [f"--include={','.join(packages)}", "--skip=cleanup/apt/cache"]
+        options += ["--skip=essential/unlink"]
+    recipe = hashlib.sha256(" ".join((suite, *options)).encode()).hexdigest()[:12]
     tree = cache() / f"{suite}-{recipe}"
     new = tree.with_suffix(f".new{os.getpid()}")
     tree.parent.mkdir(parents=True, exist_ok=True)
@@ -75,7 +80,7 @@ def _system(suite: str) -> Path:
             return tree
         new.mkdir(mode=0o755)
         try:
-            subprocess.run(["mmdebstrap", "--quiet", *_OPTIONS, suite, new], check=True)
+            subprocess.run(["mmdebstrap", "--quiet", *options, suite, new], check=True)
             new.rename(tree)
         finally:
             shutil.rmtree(new, ignore_errors=True)
