@@ -6,9 +6,10 @@ import os
 import socket
 
 
-def notify(message: str) -> None:
+def notify(message: str, timeout_s: float | None = None) -> None:
     """Does nothing if no service manager listens. Raises OSError. See sd_notify(3)."""
     if address := os.environ.get("NOTIFY_SOCKET"):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             path = f"\0{address[1:]}" if address[0] == "@" else address
+            connection.settimeout(timeout_s)
             connection.sendto(message.encode(), path)

@@ -9,11 +9,23 @@ import click
 
 from raftctl import encoding, table, text
 from raftctl import units as words
+from raftctl.commands.units_hold import hold, resume
+from raftctl.commands.units_show import show
 from raftctl.completion import complete_members, complete_units
 from raftctl.elect import survey
-from raftctl.elect.candidates import MOVES, RUNS, WAITS, Candidate
+from raftctl.elect.candidates import (
+    BLOCKED,
+    BROKEN,
+    MOVES,
+    PART,
+    RUNS,
+    STUCK,
+    UNFIT,
+    WAITS,
+    Candidate,
+)
 from raftctl.elect.survey import Survey
-from raftctl.elect.unit import full_name, service_for
+from raftctl.elect.unit import elected_name, service_for
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
@@ -24,6 +36,7 @@ from raftd.client.protocol import KV, NODE
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _EXAMPLES = """
 raftctl units
+raftctl units show nginx
 raftctl units move nginx node2
 """
 
@@ -55,12 +68,25 @@ def units(ctx: click.Context) -> None:
         printer.lines(["no service raftd-elect@UNIT runs on any host"])
 
 
+units.add_command(show)
+units.add_command(hold)
+units.add_command(resume)
+
+
 def _hints(name: str, found: Survey) -> Iterator[str]:
     holder = found.units[name][0]
     if holder.has_failed:
         yield f"{name} {holder.state}: `systemctl status {name}` on {holder.node} says why"
     if found.next(name) is None:
         yield f"Nobody else can run {name}: enable {service_for(name)} on another host"
+    if found.is_held(name):
+        yield f"{name} does not fail over until `raftctl units resume {name}`"
+    for each in found.units[name][1:]:
+        if each.state.startswith(BROKEN):
+            yield f"{name} on {each.node} {each.state}"
+            yield f"  After a repair there: `systemctl restart {service_for(name)}`"
+        elif each.state == UNFIT:
+            yield f"{name} cannot move to {each.node}: {UNFIT}"
 
 
 def _row(name: str, found: Survey) -> list[Cell]:
@@ -70,7 +96,7 @@ def _row(name: str, found: Survey) -> list[Cell]:
         Cell(holder.node),
         Cell(_state(holder), "bad" if holder.has_failed else ""),
         Cell(words.moment(holder.since_ms)),
-        Cell("nobody", "bad") if successor is None else Cell(successor.node),
+        Cell("nobody", "bad") if successor is None or not successor.works else Cell(successor.node),
     ]
 
 
@@ -86,6 +112,11 @@ def _as_json(name: str, found: Survey) -> dict[str, Any]:
         "state": _state(holder),
         "since_ms": holder.since_ms,
         "next": None if successor is None else successor.node,
+        "held": found.is_held(name),
+        "standbys": [
+            {"node": each.node, "state": each.state, "works": each.works}
+            for each in found.units[name][1:]
+        ],
     }
 
 
@@ -99,7 +130,7 @@ def move(session: Session, unit: str, member: str) -> None:
     The node that runs it stops it first. The command ends when NODE runs the unit, and it is not an
     error if it already did.
     """
-    name, node = full_name(unit), member
+    name, node = elected_name(unit), member
     found = Survey(session)
     if name not in found.units:
         sentence = f"no host runs {name}, or waits for it: `raftctl units` lists those that do"
@@ -119,6 +150,7 @@ def move(session: Session, unit: str, member: str) -> None:
 
 def _check(session: Session, found: Survey, name: str, node: str) -> None:
     """Raises Failure if the unit cannot move there."""
+    _check_movable(found, name)
     candidate = next((each for each in found.units[name] if each.node == node), None)
     if candidate is None:
         status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
@@ -131,9 +163,23 @@ def _check(session: Session, found: Survey, name: str, node: str) -> None:
         raise Failure(sentence, ExitCode.REFUSED)
     if node in found.drained:
         raise Failure(f"{node} is drained: first `raftctl undrain {node}`", ExitCode.REFUSED)
-    if candidate.has_failed:
+    if candidate.state == UNFIT or candidate.state.startswith(PART):
+        raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
+    if candidate.has_failed and not candidate.state.startswith(BROKEN):
         sentence = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
         raise Failure(sentence, ExitCode.REFUSED)
+
+
+def _check_movable(found: Survey, name: str) -> None:
+    holder = found.units[name][0]
+    if found.is_held(name):
+        sentence = f"{name} is held on {holder.node}: first `raftctl units resume {name}`"
+        raise Failure(sentence, ExitCode.REFUSED)
+    if holder.state.startswith(STUCK):
+        sentence = f"{holder.node} {holder.state}, so it keeps {name}: its journal says why"
+        raise Failure(sentence, ExitCode.REFUSED)
+    if holder.state.startswith(PART):
+        raise Failure(f"{name} {holder.state} on {holder.node}: move that", ExitCode.REFUSED)
 
 
 def _wait(session: Session, name: str, node: str) -> None:
@@ -141,9 +187,11 @@ def _wait(session: Session, name: str, node: str) -> None:
 
     def runs(found: Survey) -> bool | None:
         holder = next(iter(found.units.get(name, ())), None)
+        if holder is not None:
+            _check_movable(found, name)
         if holder is None or name in found.moves:  # the node that takes the unit deletes the wish
             return None
-        if holder.node == node and not holder.has_failed:
+        if holder.node == node and holder.works and not holder.state.startswith(BLOCKED):
             return True if holder.state == RUNS else None
         sentence = f"{node} does not run {name}: `journalctl -u {service_for(name)}` there says why"
         now = "" if holder.node == node else f". Now {holder.node} has it"

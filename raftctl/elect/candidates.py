@@ -16,13 +16,25 @@ MOVES = "raftd/moves/"
 """The value of MOVES + unit is the node that should run it next."""
 DRAINED = "raftd/drained/"
 """If the key DRAINED + node exists, the node should run no units."""
+
+# The state of a candidate is the value of its key. Any other text says how the set has ended on its
+# host a moment ago. An agent of raftd 0.1 takes all but the first two for failures.
 WAITS = "waits"
 RUNS = "runs"
+AILING = "runs, but its check fails"
+UNFIT = "its check fails"
+HELD = "is held"
+HELD_STOPPED = "is held, and stopped"
+HELD_SILENT = "is held, and its agent is silent"
+"""The state of the hold's own key, which outlasts the agent's."""
+# More words follow these.
+BROKEN = "is broken: "
+BLOCKED = "waits for "
+STUCK = "cannot stop "
+PART = "is part of "
 
 
 class Candidate(NamedTuple):
-    """`state` is WAITS, RUNS, or says why the unit has ended on this node a moment ago."""
-
     node: str
     lease: int
     state: str
@@ -30,7 +42,12 @@ class Candidate(NamedTuple):
 
     @property
     def has_failed(self) -> bool:
-        return self.state not in {WAITS, RUNS}
+        return self.state != RUNS and not self.state.startswith((WAITS, HELD, PART))
+
+    @property
+    def works(self) -> bool:
+        """As far as anybody knows, it runs this very set, or could."""
+        return not self.has_failed and not self.state.startswith(PART)
 
 
 def choose(
@@ -39,11 +56,20 @@ def choose(
     """The one who should run the unit. `candidates` begin with the one who has the lock.
 
     The unit stays where it is, unless it has just ended there, the node is drained, or an
-    administrator wants another one. Then it goes to one for which none of this is true, if any.
+    administrator wants another one. A broken host is tried only if an administrator wants that, or
+    if the unit runs nowhere.
     """
+
+    def trouble(each: Candidate) -> int:
+        if each.state.startswith(BROKEN):
+            return 0 if each.node == wanted else 2
+        if each.state == UNFIT or each.state.startswith(PART):
+            return 4
+        return 0 if each.works else 1 if each.state == AILING else 3
+
     return min(
         candidates,
-        key=lambda each: (each.has_failed, each.node in drained, each.node != wanted),
+        key=lambda each: (trouble(each), each.node in drained, each.node != wanted),
         default=None,
     )
 

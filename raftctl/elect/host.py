@@ -1,90 +1,145 @@
-"""`Host`: the clock, signals and systemd, and what is remembered if this process is killed."""
+"""`Host`: the clock, signals, child processes and control groups. Only `pause` waits."""
+
+# ruff: noqa: PTH110, PTH112, PTH123 - pathlib would cost each agent 0.6 MB
 
 from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from raftctl import notify as systemd
+from raftctl.elect.unit import ADDRESS, Unit, read, show
+from raftctl.failure import Failure
 from raftd.client.leases import boot_time
 
+WATCHDOG_S = 8.0
+"""WatchdogSec= of raftd-elect@.service."""
 _STOP = {signal.SIGTERM, signal.SIGINT}
-_WATCHDOG_S = 3.0
-_CGROUPS = "/sys/fs/cgroup"
-_INVOCATIONS = "/run/systemd/units/invocation:"
+_MOST_BYTES = 1 << 24
+_killed: list[int] = []
+"""Children that have not been reaped. One that waits for a disk may take long to end."""
 
 
 class Command:
-    """A systemctl that runs. Its errors go to the journal. If it cannot be started now, `problem`
-    says why, and it has ended at once and has printed nothing."""
+    """A child process: systemctl with these words, or a function. If it cannot be started now,
+    `problem` says why, and it has ended at once and has printed nothing."""
 
-    def __init__(self, words: tuple[str, ...]) -> None:
-        self._output, other_end = os.pipe()
-        self._has_ended = False
+    def __init__(self, work: tuple[str, ...] | Callable[[], object]) -> None:
+        self.status: int | None = None
         self.problem = ""
+        self._pid = 0
+        self._output = os.memfd_create("output")  # a pipe could fill up
         try:
-            self._pid = os.posix_spawnp(  # subprocess would need 1 MB more, all the time
-                "systemctl",
-                ["systemctl", *words],
-                os.environ,
-                file_actions=[(os.POSIX_SPAWN_DUP2, other_end, 1)],
-                setsigmask=(),
-            )
+            self._pid = self._fork(work) if callable(work) else self._spawn(work)
         except OSError as error:
-            self._has_ended = True
+            self.status = 1
             self.problem = os.strerror(error.errno or 0)
             # The attempt may have left a signal, which would end the next pause at once.
             signal.sigtimedwait({signal.SIGCHLD}, 0)
+
+    def _spawn(self, words: tuple[str, ...]) -> int:
+        return os.posix_spawnp(  # subprocess would need 1 MB more, all the time
+            "systemctl",
+            ["systemctl", *words],
+            {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"},
+            file_actions=[(os.POSIX_SPAWN_DUP2, self._output, 1)],
+            setsigmask=(),
+        )
+
+    def _fork(self, work: Callable[[], object]) -> int:
+        if pid := os.fork():
+            return pid
+        status = 1
+        try:
+            os.setsid()
+            signal.pthread_sigmask(signal.SIG_SETMASK, ())
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+            os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+            os.dup2(self._output, 2)
+            work()
+            status = 0
+        except Exception as error:
+            os.write(2, str(getattr(error, "strerror", None) or error).encode())
         finally:
-            os.close(other_end)
+            os._exit(status)
 
-    def has_ended(self) -> bool:
-        self._has_ended = self._has_ended or os.waitpid(self._pid, os.WNOHANG)[0] != 0
-        return self._has_ended
-
-    def wait(self) -> None:
-        self._has_ended = self._has_ended or os.waitpid(self._pid, 0)[0] != 0
+    def has_ended(self, *, wait: bool = False) -> bool:
+        if self.status is None:
+            # It stays a zombie until `close`, so no other process can get its number.
+            flags = os.WEXITED | os.WNOWAIT | (0 if wait else os.WNOHANG)
+            if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
+                self.status = ended.si_status
+        return self.status is not None
 
     def close(self) -> str:
-        """What it has printed. If it still runs, only systemctl is killed, not what it has asked
-        for."""
-        if not self.has_ended():
+        """Kill it and its children, and return what it has printed. systemd goes on with what a
+        systemctl has asked for."""
+        if self._pid:
             os.kill(self._pid, signal.SIGKILL)
-            self.wait()
-        text = os.read(self._output, 1 << 16).decode(errors="replace")
+            with suppress(ProcessLookupError):
+                os.killpg(self._pid, signal.SIGKILL)
+            _killed[:] = [
+                pid for pid in (*_killed, self._pid) if not os.waitpid(pid, os.WNOHANG)[0]
+            ]
+        if self.status is None:
+            self.status = signal.SIGKILL
+        data = os.pread(self._output, min(os.fstat(self._output).st_size, _MOST_BYTES), 0)
         os.close(self._output)
-        return text
+        return data.decode(errors="replace")
+
+
+def ask(names: Sequence[str]) -> list[Unit]:
+    """For commands that have no deadline. Raises Failure."""
+    command = Command(show(*names))
+    command.has_ended(wait=True)
+    found = read(command.close())
+    if len(found) != len(names) or not found[-1].state:
+        raise Failure("systemd does not answer")
+    return found
 
 
 class Host:
-    """`memory` is a file that outlives this process. Until SIGTERM arrives, `must_end` is False."""
+    """Until SIGTERM arrives, `must_end` is False."""
 
-    def __init__(self, memory: str) -> None:
+    def __init__(self) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, _STOP | {signal.SIGCHLD})
         self.must_end = False
-        self._memory = os.open(memory, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self._fed = 0.0
+        self._watchdog_s = 0.0
         self._told = ""
-        self._killer: Command | None = None
+        self._killers: dict[str, Command] = {}
+        hybrid = "/sys/fs/cgroup/unified"
+        self._groups = hybrid if os.path.isdir(hybrid) else "/sys/fs/cgroup"
 
     now = staticmethod(boot_time)
 
     def pause(self, seconds: float) -> None:
         """Sleep, but only until a command ends or SIGTERM arrives."""
-        if self.now() >= self._fed + _WATCHDOG_S:
-            self._fed = self.now()
-            notify("WATCHDOG=1")
         received = signal.sigtimedwait(_STOP | {signal.SIGCHLD}, max(0.0, seconds))
         if received is not None and received.si_signo in _STOP:
             self.must_end = True
+
+    def feed(self, watchdog_s: float) -> None:
+        """systemd replaces this process if it does not call this again in time."""
+        if watchdog_s != self._watchdog_s or self.now() >= self._fed + watchdog_s / 5:
+            self._fed, self._watchdog_s = self.now(), watchdog_s
+            _notify(f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1")
 
     def tell(self, status: str) -> None:
         """For `systemctl status`, and for the journal."""
         if status != self._told:
             self._told = status
-            notify(f"STATUS={status}")
-            print(status, flush=True)
+            self.status(status)
+            self.log(status)
+
+    def status(self, line: str) -> None:
+        _notify(f"STATUS={line}")
+
+    def log(self, line: str) -> None:
+        with suppress(OSError):
+            print(line, flush=True)
 
     def begin(self, *words: str) -> Command:
         """Start a systemctl."""
@@ -93,37 +148,47 @@ class Host:
             self.tell(f"cannot run systemctl: {command.problem}")
         return command
 
+    def fork(self, work: Callable[[], object]) -> Command:
+        return Command(work)
+
+    def processes(self, group: str) -> list[int]:
+        """Those in a control group and below it."""
+        found: list[int] = []
+        for directory, _, _ in os.walk(f"{self._groups}{group}") if group else ():
+            with suppress(OSError), open(f"{directory}/cgroup.procs") as file:
+                found += [pid for pid in map(int, file) if pid]
+        return found
+
     def kill(self, unit: str, group: str) -> None:
         """Kill all processes of a unit. If its control group is known, this works even if systemd
         hangs."""
-        try:
-            with open(f"{_CGROUPS}{group or '/none'}/cgroup.kill", "w") as file:  # noqa: PTH123
-                file.write("1")
-        except OSError:
-            if self._killer is not None and self._killer.has_ended():
-                self._killer.close()
-                self._killer = None
-            self._killer = self._killer or Command(
-                ("kill", "--kill-whom=all", "--signal=KILL", unit)
-            )
+        if group and os.path.exists(f"{self._groups}/cgroup.controllers"):
+            try:
+                with open(f"{self._groups}{group}/cgroup.kill", "w") as file:
+                    file.write("1")
+            except OSError:  # before Linux 5.14
+                self._signal(group, signal.SIGKILL)
+            return
+        if unit in self._killers and self._killers[unit].has_ended():
+            self._killers.pop(unit).close()
+        if unit not in self._killers:
+            self._killers[unit] = Command(("kill", "--kill-whom=all", "--signal=KILL", unit))
 
-    def was_started(self, unit: str) -> bool:
-        """False if the unit is inactive. This needs no process, so it can be asked often."""
-        return os.path.lexists(f"{_INVOCATIONS}{unit}")
+    def remove_address(self, unit: str, group: str) -> None:
+        """Without systemd. An address would outlive its process if that were only killed."""
+        from raftctl.address.main import main  # noqa: PLC0415 - only sets with an address need it
 
-    def remember(self, lease: int, until: float) -> None:
-        """Keep this for `recall` in the next process."""
-        os.pwrite(self._memory, b"%20d %20d" % (lease, until * 1000), 0)
+        self._signal(group, signal.SIGTERM)  # or it would add the address again
+        name = unit.removeprefix(ADDRESS).removesuffix(".service")
+        main(["remove", name.replace("-", "/").encode().decode("unicode_escape", "replace")])
 
-    def recall(self) -> tuple[int, float] | None:
-        words = os.pread(self._memory, 41, 0).split()
-        return (int(words[0]), int(words[1]) / 1000) if len(words) == 2 else None
-
-    def forget(self) -> None:
-        os.ftruncate(self._memory, 0)
+    def _signal(self, group: str, number: int) -> None:
+        for pid in self.processes(group):
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
 
 
-def notify(message: str) -> None:
-    """Tell systemd something. The unit must go on even if that fails."""
+def _notify(message: str) -> None:
+    """The set must be looked after even if systemd does not listen."""
     with suppress(OSError):
-        systemd.notify(message)
+        systemd.notify(message, timeout_s=0.01)

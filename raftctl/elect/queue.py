@@ -6,9 +6,16 @@ lock, its node has already seen everything that was written before.
 
 from __future__ import annotations
 
+import time
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from raftctl.elect import records
 from raftctl.elect.candidates import (
     DRAINED,
+    HELD_SILENT,
     MOVES,
+    PART,
     RUNS,
     UNITS,
     WAITS,
@@ -16,17 +23,25 @@ from raftctl.elect.candidates import (
     by_unit,
     choose,
 )
-from raftctl.margins import TERM_S
+from raftctl.elect.records import SERVICES, Move
+from raftctl.margins import Margins
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.calls import Call, Wish, wire
 from raftd.client.locks import AsyncLock
 from raftd.client.pool import Pool
 from raftd.client.protocol import LEASES
-from raftd.client.values import Compare, Delete, Item, Txn
+from raftd.client.values import Compare, Delete, Item, Put, Txn
+from raftd.errors import NoQuorum
+
+T = TypeVar("T")
 
 TIMEOUT_S = 2.0
-READ_TIMEOUT_S = 0.5
+
+
+def key_of(unit: str, lease: int) -> str:
+    """A place in the queue for a unit's lock is this key, with the lease."""
+    return f"{UNITS}{unit}/{lease:x}"
 
 
 class Place:
@@ -63,59 +78,122 @@ class Place:
 
 
 class Queue:
-    """All methods raise CallFailed."""
+    """All methods raise CallFailed. `patience` returns the seconds that the next call may take."""
 
     def __init__(self, unit: str, node: str | None, socket: str | None) -> None:
-        self._pool = Pool(BlockingNetwork(), socket, node, TIMEOUT_S)
-        self._unit = unit
-        self._name = f"{UNITS}{unit}"
+        # Each call has its own time limit. With one here, `acquire` would wait for longer.
+        self._pool = Pool(BlockingNetwork(), socket, node, 0.01)
+        self.unit = unit
+        self.patience: Callable[[], float] = lambda: TIMEOUT_S
 
     def close(self) -> None:
         run(self._pool.aclose())
 
-    def join(self, state: str, lease: int | None) -> Place:
+    # ---- single calls
+
+    def join(self, state: str, lease: int | None, margins: Margins) -> Place:
         """Wait for the lock from now on, or go on with the lease that this host has had before."""
-        wish = Wish(self._name, state, keep=True)
-        return Place(run(AsyncLock.open(self._pool, TERM_S, None, wish, resume=lease)), state)
+        wish = Wish(f"{UNITS}{self.unit}", state, keep=True)
+        ttl = None if margins == Margins() else margins.ttl_s
+        lock = run(AsyncLock.open(self._pool, margins.term_s, self.patience(), wish, lease, ttl))
+        return Place(lock, state if lease is None else "")
+
+    def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
+        """The one who has the lock, and then those who wait."""
+        unit = unit or self.unit
+        parameters = {"lock": wire(f"{UNITS}{unit}"), "stale": stale}
+        call = Call(f"{LEASES}.Locks", parameters, lambda reply: by_unit(reply["claims"]))
+        return self._do(call).get(unit, [])
+
+    def get(self, key: str, *, stale: bool = True) -> Item | None:
+        return self._do(calls.get(key, None, stale=stale))
+
+    def drained(self) -> set[str]:
+        items = self._do(calls.keys(DRAINED, stale=True)).items
+        return {item.key.removeprefix(DRAINED) for item in items}
+
+    def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
+        return self._do(calls.txn(Txn(only_if, operations))).succeeded
+
+    def revoke(self, lease: int) -> None:
+        self._do(calls.revoke(lease))
+
+    def _do(self, call: Call[T]) -> T:
+        return run(self._pool.do(call, self.patience()))
+
+    # ---- the lock of the elected unit
+
+    def own(self, place: Place) -> Candidate:
+        for each in self.candidates():
+            if each.lease == place.lease:
+                return each
+        raise NoQuorum("this host is not in the queue yet")
 
     def say(self, place: Place, state: str) -> None:
         """Tell the other hosts a new state, and since when that is so."""
-        own = next((each for each in self.candidates() if each.lease == place.lease), None)
-        if own is not None and own.state != state:
-            put = calls.put(f"{self._name}/{place.lease:x}", state, place.lease)
-            run(self._pool.do(put, READ_TIMEOUT_S))
+        if self.own(place).state != state:
+            key = key_of(self.unit, place.lease)
+            self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
         place.state = state
-
-    def candidates(self) -> list[Candidate]:
-        """The one who has the lock, and then those who wait."""
-        parameters = {"lock": wire(self._name), "stale": True}
-        call = Call(f"{LEASES}.Locks", parameters, lambda reply: by_unit(reply["claims"]))
-        return run(self._pool.do(call, READ_TIMEOUT_S)).get(self._unit, [])
-
-    def better(self, place: Place) -> str | None:
-        """The node that should run the unit instead of this one, which has the lock."""
-        wish = self.wish()  # first, because the node waited already when this was written
-        drained = self.drained()
-        if wish is None and not drained and place.state in {WAITS, RUNS}:
-            return None
-        chosen = choose(self.candidates(), None if wish is None else wish.text, drained)
-        if chosen is not None and chosen.lease != place.lease:
-            return chosen.node
-        if wish is not None:  # it is fulfilled, or cannot be
-            self.forget(wish)
-        return None
 
     def wish(self) -> Item | None:
         """The node that an administrator has named is its value."""
-        get = calls.get(f"{MOVES}{self._unit}", None, stale=True)
-        return run(self._pool.do(get, READ_TIMEOUT_S))
-
-    def drained(self) -> set[str]:
-        keys = calls.keys(DRAINED, stale=True)
-        items = run(self._pool.do(keys, READ_TIMEOUT_S)).items
-        return {item.key.removeprefix(DRAINED) for item in items}
+        return self.get(f"{MOVES}{self.unit}")
 
     def forget(self, wish: Item) -> None:
         """Delete it, unless there is a new one."""
-        is_same = Compare(wish.key, modified=wish.modified)
-        run(self._pool.do(calls.txn(Txn([is_same], [Delete(wish.key)])), READ_TIMEOUT_S))
+        self.write(Delete(wish.key), only_if=[Compare(wish.key, modified=wish.modified)])
+
+    def better(self, place: Place, wish: Item | None) -> tuple[str, str] | None:
+        """The node that should run the unit instead of this one, which has the lock, and why."""
+        drained = self.drained()
+        if wish is None and not drained and place.state in {WAITS, RUNS}:
+            return None
+        wanted = None if wish is None else wish.value.decode(errors="replace")
+        found = [each for each in self.candidates() if each.state != HELD_SILENT]
+        chosen = choose(found, wanted, drained)
+        if chosen is None or chosen.lease == place.lease:
+            return None
+        if chosen.node == wanted:
+            return chosen.node, "an administrator has moved it"
+        return chosen.node, place.state if found[0].has_failed else "its node is drained"
+
+    # ---- the locks of the other units in the set
+
+    def claim(self, lease: int, units: Sequence[str]) -> dict[str, list[Candidate]]:
+        """Queue for all these locks, and return who is ahead for each. One transaction puts the
+        keys, so two sets are in the same order in all these queues."""
+        for _ in range(2):
+            ahead = {}
+            for unit in units:
+                found = self.candidates(unit)
+                leases = [each.lease for each in found]
+                if lease in leases:
+                    ahead[unit] = found[: leases.index(lease)]
+            if len(ahead) == len(units):
+                return ahead
+            state = f"{PART}{self.unit}"
+            self.write(*(Put(key_of(unit, lease), state, lease=lease) for unit in units))
+        raise NoQuorum("this host is not in all queues yet")
+
+    # ---- why the unit has moved
+
+    def record_start(self, place: Place) -> None:
+        node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
+        last = records.decode(Move(reason="first start"), item.value if item else "")
+        if last.node and last.node != node:
+            self._record(Move(node, last.node, "it lost the lock without recording why"))
+        elif not last.node:
+            self._record(last._replace(node=node))
+
+    def record_stop(self, place: Place, reason: str) -> None:
+        self._record(Move("", self.own(place).node, reason))
+
+    def drop_record(self) -> None:
+        """If no host is left that may run the unit."""
+        if not self.candidates():
+            self.write(Delete(f"{SERVICES}{self.unit}"))
+
+    def _record(self, move: Move) -> None:
+        value = records.encode(move._replace(time_ms=int(time.time() * 1000)))
+        self.write(Put(f"{SERVICES}{self.unit}", value))

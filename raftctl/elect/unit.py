@@ -7,27 +7,42 @@ from typing import NamedTuple
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 
-_ADDRESS = "raftd-address@"
-_NEEDS = ("Requires", "BindsTo", "Wants")
+ADDRESS = "raftd-address@"
+AGENT = "raftd-elect@"
+TRIGGERS = (".socket", ".timer", ".path")
+_PULLS = ("Requires", "BindsTo", "Wants", "Upholds")
+_PULLED_BY = ("RequiredBy", "BoundBy", "WantedBy", "UpheldBy")
+_STOPS_WITH = ("PartOf", "StopPropagatedFrom")
+_STOPS = ("ConsistsOf", "PropagatesStopTo")
 _NAMES = (
-    *("ActiveState", "Job", "Result", "ActiveEnterTimestamp"),
-    *("Id", "LoadState", "UnitFileState", "ControlGroup", "Type", "RemainAfterExit"),
-    *_NEEDS,
+    *("ActiveState", "Job", "Result", "ActiveEnterTimestamp", "Id", "LoadState", "UnitFileState"),
+    *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
+    *("TriggeredBy", "ConditionResult", "ConditionTimestamp"),
+    *(*_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
 )
 
 
 class Unit(NamedTuple):
-    """`id` is its real name. `addresses` are units that it needs. They start and stop with it."""
+    """`id` is its real name, `path` its unit file, and `group` its control group. Its start also
+    starts the units in `pulls`. It `was_skipped` if a condition of its last start was not met."""
 
     state: str = ""
     result: str = ""
     since: str = ""
     id: str = ""
     load: str = ""
-    file: str = ""
+    is_enabled: bool = False
+    path: str = ""
     group: str = ""
-    addresses: tuple[str, ...] = ()
     ends_by_itself: bool = False
+    was_skipped: bool = False
+    pulls: tuple[str, ...] = ()
+    pulled_by: tuple[str, ...] = ()
+    binds_to: tuple[str, ...] = ()
+    part_of: tuple[str, ...] = ()
+    parts: tuple[str, ...] = ()
+    triggers: tuple[str, ...] = ()
+    triggered_by: tuple[str, ...] = ()
 
     @property
     def is_active(self) -> bool:
@@ -42,6 +57,13 @@ class Unit(NamedTuple):
         if self.result not in {"", "success"}:
             return f"has failed ({self.result})"
         return "has ended" if was_active else "could not start"  # perhaps because of another unit
+
+
+def elected_name(name: str) -> str:
+    """The full name of a service or target that can be elected. Raises Failure."""
+    if not name or name[0] == "-" or not all(c.isalnum() or c in ":-_.@\\" for c in name):
+        raise Failure(f"{name!r} is not the name of a unit", ExitCode.USAGE)
+    return name if name.endswith(".target") else full_name(name)
 
 
 def full_name(name: str) -> str:
@@ -67,13 +89,21 @@ def check_loaded(name: str, load: str) -> None:
 
 
 def service_for(name: str) -> str:
-    """The service that runs the unit `name` on one host."""
-    return f"raftd-elect@{name.removesuffix('.service')}"
+    """The service that runs the unit `name` on one host, as people type it."""
+    if name.endswith(".target"):
+        return f"{AGENT}{name}.service"
+    return f"{AGENT}{name.removesuffix('.service')}"
+
+
+def elected_by(agent: str) -> str:
+    """The unit that the service `agent` runs."""
+    name = agent.removeprefix(AGENT).removesuffix(".service")
+    return name if name.endswith((".target", ".service")) else f"{name}.service"
 
 
 def show(*names: str) -> tuple[str, ...]:
     """The words for systemctl."""
-    return ("show", f"--property={','.join(_NAMES)}", *names)
+    return ("show", f"--property={','.join(_NAMES)}", "--", *names)
 
 
 def read(text: str) -> list[Unit]:
@@ -84,15 +114,39 @@ def read(text: str) -> list[Unit]:
 def _unit(block: str) -> Unit:
     lines = (line.partition("=") for line in block.splitlines())
     found = dict.fromkeys(_NAMES, "") | {name: value for name, _, value in lines}
-    needed = " ".join(found[name] for name in _NEEDS).split()
+
+    def names(*properties: str) -> tuple[str, ...]:
+        # systemctl quotes a name with a backslash. No name has a space or a quotation mark.
+        words = " ".join(found[each] for each in properties).split()
+        return tuple(sorted({word.strip('"').replace("\\\\", "\\") for word in words}))
+
+    is_unmet = found["ConditionResult"] == "no" and found["ConditionTimestamp"] not in {"", "n/a"}
     return Unit(
-        "activating" if found["Job"] else found["ActiveState"],  # somebody restarts it
-        found["Result"],
-        found["ActiveEnterTimestamp"],
-        found["Id"],
-        found["LoadState"],
-        found["UnitFileState"],
-        found["ControlGroup"],
-        tuple(dict.fromkeys(name for name in needed if name.startswith(_ADDRESS))),
-        found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
+        state="activating" if found["Job"] else found["ActiveState"],  # somebody restarts it
+        result=found["Result"],
+        since=found["ActiveEnterTimestamp"],
+        id=found["Id"],
+        load=found["LoadState"],
+        is_enabled=found["UnitFileState"] in {"enabled", "enabled-runtime"},
+        path=found["FragmentPath"],
+        group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
+        ends_by_itself=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
+        was_skipped=is_unmet or found["Result"] == "exec-condition",
+        pulls=names(*_PULLS),
+        pulled_by=names(*_PULLED_BY),
+        binds_to=names("BindsTo"),
+        part_of=names(*_STOPS_WITH),
+        parts=names(*_STOPS),
+        triggers=names("Triggers"),
+        triggered_by=names("TriggeredBy"),
     )
+
+
+def _group(slice_name: str, name: str) -> str:
+    """systemd names no control group for a stopped unit, even if processes are left in it. The
+    slice a-b.slice lies in a.slice: systemd.slice(5)."""
+    if not slice_name:
+        return ""
+    words = [word for word in slice_name.removesuffix(".slice").split("-") if word]
+    slices = [f"/{'-'.join(words[: count + 1])}.slice" for count in range(len(words))]
+    return f"{''.join(slices)}/{name}"

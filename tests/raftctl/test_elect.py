@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from raftctl.elect import files, settings
 from raftctl.elect.candidates import RUNS, WAITS
-from raftctl.elect.election import Election
 from raftctl.elect.host import Host
 from raftctl.elect.queue import Place, Queue
 from raftctl.elect.unit import Unit, full_name, read, service_for
@@ -39,13 +39,15 @@ def systemctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     file.parent.mkdir()
     file.touch(mode=0o755)
     monkeypatch.setenv("PATH", f"{file.parent}:{os.environ['PATH']}")
+    monkeypatch.setattr(files, "TOP", str(tmp_path))
+    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
     return file
 
 
 @pytest.fixture
-def host(tmp_path: Path, systemctl: Path) -> Iterator[Host]:
+def host(systemctl: Path) -> Iterator[Host]:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
-    yield Host(f"{tmp_path}/app.service")
+    yield Host()
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
@@ -75,52 +77,10 @@ def test_wrong_use_is_refused(
     assert (result.code, sentence in result.err) == (code, True), result.err
 
 
-def test_an_address_must_not_move_by_itself_and_with_a_unit(
-    raftctl: Raftctl, systemctl: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
-    address = "raftd-address@192.0.2.10-24.service"
-    app = APP.replace("Requires=", f"BindsTo={address}")
-    systemctl.write_text(
-        "#!/bin/sh\n"
-        f"case $3 in raftd-elect@*) echo UnitFileState=enabled;; *) echo '{app}';; esac\n"
-    )
-    result = raftctl("elect", "app")
-    assert result.code == 6
-    assert f"`systemctl disable --now raftd-elect@{address}` on all hosts" in result.err
-
-
 def test_a_template_is_no_service(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     result = raftctl("elect", "app@")
     assert (result.code, "app@.service is a template" in result.err) == (2, True)
-
-
-def test_a_unit_that_runs_is_looked_after_even_if_a_second_node_was_added(
-    host: Host,
-    daemon: FakeDaemon,
-    raftctl: Raftctl,
-    systemctl: Path,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """systemd does not start raftctl again after a refusal."""
-    runs: list[Election] = []
-
-    def run(election: Election) -> None:
-        runs.append(election)
-
-    monkeypatch.setattr(Election, "run", run)
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
-    monkeypatch.setenv("RUNTIME_DIRECTORY", str(tmp_path))
-    systemctl.write_text(f"#!/bin/sh\necho '{APP}'\n")
-    with FakeDaemon(tmp_path / "system" / "other" / "raftd.sock", canned.answers()):
-        refused = raftctl("elect", "app")
-        assert (refused.code, runs) == (2, [])
-        assert "there are several daemons; say which" in refused.err
-        host.remember(42, 99.5)
-        assert raftctl("elect", "app").code == 0
-    assert len(runs) == 1
 
 
 def test_only_root_elects(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -152,7 +112,10 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
         "Requires=raftd-address@1.service sysinit.target\n"
     )
     assert not restarted.has_ended
-    assert (running.is_active, running.addresses) == (True, ("raftd-address@1.service",))
+    assert (running.is_active, running.pulls) == (
+        True,
+        ("b.service", "raftd-address@1.service", "sysinit.target"),
+    )
     assert restarted.how_ended(was_active=True) == "has ended"
     assert restarted.how_ended(was_active=False) == "could not start"
     assert Unit(result="signal").how_ended(was_active=True) == "has failed (signal)"
@@ -192,15 +155,6 @@ def test_sigterm_ends_a_pause(host: Host) -> None:
     signal.pthread_kill(threading.get_ident(), signal.SIGTERM)  # pytest may have other threads
     host.pause(60)
     assert host.must_end
-
-
-def test_the_next_process_finds_the_lease(host: Host, tmp_path: Path) -> None:
-    assert host.recall() is None
-    host.remember(2**62, 1234567.891)
-    host.remember(42, 99.5)
-    assert Host(f"{tmp_path}/app.service").recall() == (42, 99.5)
-    host.forget()
-    assert Host(f"{tmp_path}/app.service").recall() is None
 
 
 def test_a_unit_without_a_known_control_group_is_killed_by_systemd(
@@ -301,32 +255,24 @@ class Held(Place):
 
 
 @pytest.mark.parametrize(
-    "wish, drained, expected, forgotten",
+    "wish, drained, expected",
     [
-        (None, [], None, False),
-        (None, ["node1"], "node2", False),
-        (None, ["node2"], None, False),
-        ("node2", [], "node2", False),
-        ("node1", [], None, True),
-        ("node3", [], None, True),
+        (None, [], None),
+        (None, ["node1"], ("node2", "its node is drained")),
+        (None, ["node2"], None),
+        ("node2", [], ("node2", "an administrator has moved it")),
+        ("node1", [], None),
+        ("node3", [], None),
     ],
 )
-def test_a_host_with_the_lock_knows_who_should_run_the_unit(
-    store: Store,
-    queue: Queue,
-    wish: str | None,
-    drained: list[str],
-    expected: str | None,
-    forgotten: bool,
-) -> None:
+def test_a_host_with_the_lock_knows_who_should_run_the_unit(store, queue, wish, drained, expected):
     store.wish, store.drained = wish, drained
-    assert queue.better(Held()) == expected
-    assert bool(store.written) == forgotten
+    assert queue.better(Held(), queue.wish()) == expected
 
 
 def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:
     queue.say(Held(), WAITS)
     assert store.written == []
     queue.say(Held(), RUNS)
-    (put,) = store.written
-    assert (a2b_base64(put["key"]), put["lease"]) == (b"raftd/units/app.service/1", 1)
+    ((put,),) = (each["then"] for each in store.written)
+    assert (a2b_base64(put["put"]), put["lease"]) == (b"raftd/units/app.service/1", 1)

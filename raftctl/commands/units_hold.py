@@ -1,0 +1,163 @@
+"""`raftctl units hold` and `raftctl units resume`. raftctl/elect/holds.py has the protocol."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+import click
+
+from raftctl import text
+from raftctl.completion import complete_units
+from raftctl.elect import records, survey
+from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, Hold
+from raftctl.elect.unit import elected_name, service_for
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.keys import below
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Put, Txn
+
+T = TypeVar("T")
+
+CONFIRM_S = 10.0
+"""How long the host has to confirm, unless there is a --timeout."""
+_TTL_S = 3650 * 86_400
+
+
+@click.command(cls=Command, examples="raftctl units hold postgresql")
+@click.argument("unit", shell_complete=complete_units)
+@pass_session
+def hold(session: Session, unit: str) -> None:
+    """Keep UNIT on its host, for maintenance.
+
+    Until `raftctl units resume`, raftd neither moves, stops nor starts it, and no other host starts
+    it, even if raftd or the whole host is down. You can stop and start it there with systemctl.
+    """
+    name = elected_name(unit)
+    asked = _read(session, name) or _ask(session, name)
+    try:
+        found = _wait(session, name, lambda now: now.step in {SAVED, RESUMING})
+    finally:
+        is_withdrawn = asked.step == ASKED and _withdraw(session, name, asked)
+    if found is None or is_withdrawn:
+        sentence = (
+            f"{name} is not held, because {asked.node} has not confirmed it. If its agent is from"
+            f" before an upgrade: `systemctl kill --signal=KILL {service_for(name)}` there"
+        )
+        raise Failure(sentence, ExitCode.REFUSED)
+    if found.step == RESUMING:
+        sentence = f"{name} is being resumed: try again when {found.node} has confirmed that"
+        raise Failure(sentence, ExitCode.REFUSED)
+    if found.step != SAVED:
+        sentence = f"{found.node} has not yet saved the hold of {name}: run this command again"
+        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
+    _print(session, name, found.node, f"{name} is held on {found.node}", held=True)
+
+
+@click.command(cls=Command, examples="raftctl units resume postgresql")
+@click.argument("unit", shell_complete=complete_units)
+@click.option("--force", is_flag=True, help="For a dead host. Power it off first.")
+@pass_session
+def resume(session: Session, unit: str, force: bool) -> None:
+    """End the hold of UNIT, so that it fails over again.
+
+    This takes effect when the host with the hold confirms it. If UNIT is stopped there, it starts.
+    With --force, another host may start UNIT at once: if the first one still runs it, two do.
+    """
+    name = elected_name(unit)
+    found = _read(session, name)
+    if found is None:
+        _print(session, name, _holder(session, name), f"{name} is not held", held=False)
+        return
+    node, sentence = found.node, f"{name} is no longer held"
+    while found is not None and not _begin_resuming(session, name, found):
+        found = _read(session, name)
+    if found is not None and force:
+        _do(session, calls.revoke(found.lease))
+        sentence += f". Power {node} off if you have not: it may still run {name}"
+    elif found is not None and _wait(session, name, lambda now: now.lease != found.lease) == (
+        found._replace(step=RESUMING)
+    ):
+        sentence = (
+            f"{name} stays held until {node} confirms, for which raftd and {service_for(name)} must"
+            f" run there. If {node} is dead, power it off first, and then"
+            f" `raftctl units resume --force {name}`"
+        )
+        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
+    _print(session, name, node, sentence, held=False)
+
+
+def _holder(session: Session, name: str) -> str:
+    if not (candidates := survey.units(session).get(name)):
+        sentence = f"no host runs {name}, or waits for it: `raftctl units` lists those that do"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    return candidates[0].node
+
+
+def _ask(session: Session, name: str) -> Hold:
+    node = _holder(session, name)
+    asked = Hold(node, ASKED, _do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
+    try:
+        if _replace(session, name, None, asked):
+            return asked
+    except Failure as failure:
+        if failure.code != ExitCode.OUTCOME_UNKNOWN:
+            with suppress(Failure):
+                _do(session, calls.revoke(asked.lease))
+        raise
+    _do(session, calls.revoke(asked.lease))  # another administrator was faster
+    return _read(session, name) or asked
+
+
+def _withdraw(session: Session, name: str, asked: Hold) -> bool:
+    """Returns False if the agent has taken the hold already."""
+    if is_done := _replace(session, name, asked, None):
+        _do(session, calls.revoke(asked.lease))
+    return is_done
+
+
+def _begin_resuming(session: Session, name: str, found: Hold) -> bool:
+    if found.step == ASKED:
+        return _withdraw(session, name, found)
+    return _replace(session, name, found, found._replace(step=RESUMING))
+
+
+def _read(session: Session, name: str) -> Hold | None:
+    if (value := below(session, HOLDS).get(name)) is None:
+        return None
+    found = records.decode(Hold(), value)
+    if records.encode(found) != value:
+        raise Failure(f"the key {HOLDS}{name} was not written by this version of raftctl")
+    return found
+
+
+def _replace(session: Session, name: str, old: Hold | None, new: Hold | None) -> bool:
+    key = f"{HOLDS}{name}"
+    same = Compare(key, absent=True) if old is None else Compare(key, value=records.encode(old))
+    change = Delete(key) if new is None else Put(key, records.encode(new), lease=new.lease)
+    return _do(session, calls.txn(Txn([same], [change]))).succeeded
+
+
+def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
+    """The hold when it is done or gone, or when the time is over."""
+    end = time.monotonic() + (session.timeout or CONFIRM_S)
+    while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
+        time.sleep(survey.POLL_S)
+    return found
+
+
+def _do(session: Session, call: calls.Call[T]) -> T:
+    reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
+    return call.answer(reply)
+
+
+def _print(session: Session, name: str, node: str, sentence: str, *, held: bool) -> None:
+    if session.json:
+        session.printer.json({"unit": name, "node": node, "held": held})
+    else:
+        session.printer.lines([text.clean(sentence)])

@@ -1,0 +1,99 @@
+"""`raftctl units show`: the set of an elected unit on this host, its settings and its last move."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from raftctl import table, text
+from raftctl import units as words
+from raftctl.completion import complete_units
+from raftctl.elect import records, settings, survey
+from raftctl.elect.admission import judge, unsaved_sets
+from raftctl.elect.files import Files
+from raftctl.elect.host import ask
+from raftctl.elect.records import SERVICES, Move
+from raftctl.elect.unit import check_loaded, elected_name
+from raftctl.elect.unit_set import Graph
+from raftctl.failure import Failure
+from raftctl.keys import below
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftctl.table import Cell, Column
+
+_HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
+
+
+@click.command(cls=Command, examples="raftctl units show nginx")
+@click.argument("unit", shell_complete=complete_units)
+@pass_session
+def show(session: Session, unit: str) -> None:
+    """Show which units move together with UNIT.
+
+    The set and its settings come from this host's files, so this also works before UNIT is elected.
+    If raftd-elect@UNIT would refuse the set, or the cluster does not answer, the command prints
+    what it knows, and then fails with the reason.
+    """
+    name = elected_name(unit)
+    found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None}
+    silence = None
+    try:
+        candidates = survey.units(session).get(name, ())
+        found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
+        if (value := below(session, SERVICES).get(name)) is not None:
+            found["last_move"] = records.decode(Move(), value)._asdict()
+    except Failure as failure:
+        silence = failure
+    try:
+        local, refusal = _on_this_host(name)
+    except Failure as failure:
+        raise silence or failure from None
+    found |= local
+    printer = session.printer
+    if session.json:
+        printer.json(found)
+    elif found["set"]:
+        rows = [[Cell(word) for word in each.values()] for each in found["set"]]
+        printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
+        printer.lines(["", *(text.clean(f"{head:<11}{line}") for head, line in _facts(found))])
+    if (problem := refusal or silence) is not None:
+        printer.flush()
+        raise problem
+
+
+def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
+    """The set and its settings, and why an agent would refuse it. Raises Failure."""
+    files, chosen = Files(name), settings.load(name)
+    graph = Graph(ask, files.hints())
+    check_loaded(name, graph[name].load)
+    members, refusal, _ = judge(graph, name, {**files.other_sets(), **unsaved_sets(graph, files)})
+    margins, check = chosen
+    found: dict[str, Any] = {
+        "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
+        "ttl_ms": round(margins.ttl_s * 1000),
+        "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
+        "check": None if check is None else _check(check),
+    }
+    return found, refusal
+
+
+def _check(check: settings.CheckSettings) -> dict[str, Any]:
+    found = check._asdict()
+    for name in ("interval", "timeout", "grace"):
+        found[f"{name}_ms"] = round(found.pop(f"{name}_s") * 1000)
+    return found
+
+
+def _facts(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    yield "TTL", words.duration(found["ttl_ms"])
+    yield "Stop time", words.duration(found["stop_time_ms"])
+    if check := found["check"]:
+        where = ", also on standbys" if check["standby"] else ""
+        yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
+    if (hosts := found["hosts"]) is not None:
+        yield "Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in hosts) or "none"
+    if (move := found["last_move"]) and move["before"]:
+        way = f"from {move['before']} to {move['node'] or 'no host yet'}"
+        yield "Last move", f"{words.moment(move['time_ms'])} {way}: {move['reason']}"

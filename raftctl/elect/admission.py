@@ -1,0 +1,169 @@
+"""`judge`: whether this host can run a set safely, and which units its agent must look after."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from raftctl.elect.files import Files
+from raftctl.elect.unit import ADDRESS, TRIGGERS, check_loaded, elected_by, service_for
+from raftctl.elect.unit_set import Graph, Member, discover, lock_names
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+
+Sets = Mapping[str, Sequence[Member]]
+"""By the name of the elected unit."""
+_PACKAGED = ("/lib/", "/usr/lib/")
+
+
+class Verdict(NamedTuple):
+    """`members` must not run without the lock, even after a `refusal`. None of them is in another
+    set. If `can_go_on`, the guard keeps the set safe, so a holder need not stop it."""
+
+    members: list[Member]
+    refusal: Failure | None = None
+    can_go_on: bool = False
+
+
+def unsaved_sets(graph: Graph, files: Files) -> Sets:
+    """The sets of running agents of raftd 0.1, which do not save theirs."""
+    agents = [each for each in files.unregistered_agents() if graph[each].is_active]
+    return {root: discover(graph, root) for root in map(elected_by, agents)}
+
+
+def judge(graph: Graph, name: str, others: Sets) -> Verdict:
+    """`others` are the other sets of this host."""
+    if (sentence := _not_electable(graph, name)) is not None:
+        return Verdict([], _refused(sentence))
+    taken = {each.name for members in others.values() for each in members}
+    members = discover(graph, name, taken)
+    owners = {
+        lock: root
+        for root, theirs in others.items()
+        for each in theirs
+        if each.starts and each.role != "mount"
+        for lock in lock_names(each.name)
+    }
+    shared = {
+        each.name: owners[lock]
+        for each in members
+        for lock in lock_names(each.name) & owners.keys()
+    }
+    if shared:
+        own = [] if name in shared else [each for each in members if each.name not in shared]
+        return Verdict(own, _refused(_overlap(name, *next(iter(shared.items())))))
+    try:
+        check_loaded(name, graph[name].load)
+    except Failure as failure:
+        return Verdict(members, failure, can_go_on=True)
+    if (sentence := _left_behind(graph, [each.name for each in members])) is not None:
+        return Verdict(members, _refused(sentence))
+    if (sentence := _enabled(graph, members)) is not None:
+        return Verdict(members, _refused(sentence), can_go_on=True)
+    return Verdict(members)
+
+
+def _refused(sentence: str) -> Failure:
+    return Failure(sentence, ExitCode.REFUSED)
+
+
+def _then(name: str) -> str:
+    return f"and then `systemctl start {service_for(name)}`"
+
+
+def _not_electable(graph: Graph, name: str) -> str | None:
+    unit = graph[name]
+    if unit.id != name:  # each name has its own lock
+        return f"{name} is another name of {unit.id}: use {service_for(unit.id)} on all hosts"
+    if unit.ends_by_itself:
+        return (
+            f"{name} ends when its work is done (Type=oneshot), so it would start again and again."
+            f" To run it once for all hosts: `raftctl once --install {name} --every TIME`"
+        )
+    is_system = name.endswith(".target") and not unit.is_enabled and graph.starts_at_boot(name)
+    if is_system or name.startswith(("raftd@", "raftd.target")):
+        return f"each host needs {name} for itself: elect a service, or a target of your own"
+    return None
+
+
+def _overlap(name: str, shared: str, other: str) -> str:
+    if shared == name:
+        return (
+            f"{name} already moves with {other}:"
+            f" `systemctl disable --now {service_for(name)}` on all hosts"
+        )
+    if lock_names(shared) & lock_names(other):
+        return (
+            f"{name} brings {shared} along, but {service_for(other)} would give it to another"
+            f" host: `systemctl disable --now {service_for(other)}` on all hosts, {_then(name)}"
+        )
+    return (
+        f"{name} and {other} both need {shared}, so two hosts could have it. To move them together,"
+        f" on all hosts: `systemctl disable --now {service_for(name)}`, add PartOf={other} under"
+        f" [Unit] with `systemctl edit {name}`, `systemctl add-wants {other} {name}`, and"
+        f" `systemctl restart {service_for(other)}`"
+    )
+
+
+def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
+    """An elected target must stop whatever runs only because of it."""
+    root = members[0]
+    if not root.endswith(".target"):
+        return None
+    targets = [each for each in members if each.endswith(".target")]
+    loose = set()
+    for target in targets:  # the list grows
+        for name in sorted(set(graph[target].pulls) - {*members, *targets}):
+            if graph[name].load != "loaded" or graph.starts_at_boot(name, members):
+                continue
+            if name.endswith((".service", *TRIGGERS)):
+                loose.add(name)
+            elif name.endswith(".target") and not graph[name].path.startswith(_PACKAGED):
+                targets.append(name)
+    if not loose:
+        return None
+    edits = " and ".join(f"`systemctl edit {each}`" for each in sorted(loose))
+    return (
+        f"{root} starts {' and '.join(sorted(loose))}, which would stay behind when it moves: add"
+        f" PartOf={root} under [Unit] with {edits} (or enable what may run on every host),"
+        f" {_then(root)}"
+    )
+
+
+def _enabled(graph: Graph, members: Sequence[Member]) -> str | None:
+    """What is enabled starts on each host that boots without the agent."""
+    root, names = members[0].name, [each.name for each in members]
+    unit = graph[root]
+    if unit.is_enabled and (wrappers := set(unit.part_of) & set(unit.pulled_by)):
+        return _wrapped(root, min(wrappers))
+    enabled = [root] if unit.is_enabled else []
+    enabled += [each.name for each in members[1:] if _starts_alone(graph, each, names)]
+    if not enabled:
+        return None
+    steps = f"`systemctl disable {' '.join(enabled)}`"
+    # A service may rely on its socket, so that must start with it from now on.
+    if sockets := [each for each in enabled if each.endswith(".socket") and each not in unit.pulls]:
+        steps += f" (if it needs the socket, also `systemctl add-wants {root} {' '.join(sockets)}`)"
+    return f"each host would start {' and '.join(enabled)} at boot: {steps}, {_then(root)}"
+
+
+def _starts_alone(graph: Graph, member: Member, members: Collection[str]) -> bool:
+    name = member.name
+    is_kind = member.role == "trigger" or name.startswith(ADDRESS)
+    return is_kind and graph[name].is_enabled and graph.starts_at_boot(name, members)
+
+
+def _wrapped(name: str, wrapper: str) -> str:
+    """Debian's generators enable such instances, and `systemctl disable` does not undo that."""
+    sentence = (
+        f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
+        f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"
+    )
+    if wrapper == "postgresql.service" and name.startswith("postgresql@"):
+        cluster = name.removeprefix("postgresql@").removesuffix(".service").replace("-", "/", 1)
+        sentence = (
+            f"{wrapper} starts {name} on each host:"
+            f" `echo manual >/etc/postgresql/{cluster}/start.conf`, `systemctl daemon-reload`,"
+            f" {_then(name)}"
+        )
+    return sentence

@@ -1,0 +1,86 @@
+"""`Check`: the health check of a set. Call `poll` often; it never waits.
+
+Each probe is a process of its own, so not even a hanging name look-up can delay the agent.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable
+
+from raftctl.elect.host import Command, Host
+from raftctl.elect.settings import CheckSettings
+from raftctl.text import clean, cut
+
+_FIRST_INTERVAL_S = 0.5
+"""Until the first pass, so that a move does not wait for a long interval."""
+
+
+class Check:
+    """`failure` says why the check counts as failed, or is empty."""
+
+    def __init__(self, settings: CheckSettings, host: Host) -> None:
+        self.settings = settings
+        self._host = host
+        self._work = _probe(settings.kind, settings.target)
+        self._probe: Command | None = None
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all results, and begin the grace time. The first pass ends it."""
+        if self._probe is not None:
+            self._probe.close()
+        self._probe = None
+        self.has_passed = False
+        self.failure = ""
+        self._count = 0
+        self._began = self._due = self._host.now()
+        self._grace_ends = self._began + self.settings.grace_s
+
+    def poll(self) -> None:
+        now, probe = self._host.now(), self._probe
+        if probe is None:
+            if now >= self._due:
+                self._probe, self._began = self._host.fork(self._work), now
+        elif probe.has_ended():
+            said = probe.close().strip().rpartition("\n")[2] or probe.problem
+            self._count_result("" if probe.status == 0 else said or f"status {probe.status}")
+        elif now >= self._began + self.settings.timeout_s:
+            probe.close()
+            self._count_result(f"no answer in {self.settings.timeout_s:g} s")
+
+    def _count_result(self, problem: str) -> None:
+        self._probe = None
+        self._due = self._began + self.settings.interval_s
+        if not problem:
+            self.has_passed, self.failure, self._count = True, "", 0
+        elif self.has_passed or self._began >= self._grace_ends:
+            self._count += 1
+            if self._count == self.settings.failures:
+                self.failure = cut(clean(problem), 100, "...")
+                self._host.log(f"the check has failed: {self.failure}")
+        else:
+            self._due = min(self._due, self._began + _FIRST_INTERVAL_S)
+
+
+def _probe(kind: str, target: str) -> Callable[[], object]:
+    """A function for a new process. It raises an exception if the check fails."""
+    if kind == "command":
+        environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
+        return lambda: os.execve("/bin/sh", ["sh", "-c", target], environment)  # noqa: S606
+    if kind == "tcp":
+        host, _, port = target.rpartition(":")
+        return lambda: socket.create_connection((host.strip("[]"), int(port))).close()
+    from http.client import HTTPConnection, HTTPSConnection  # noqa: PLC0415 - it needs memory
+    from urllib.parse import urlsplit  # noqa: PLC0415
+
+    url = urlsplit(target)
+
+    def get() -> None:
+        connection = (HTTPSConnection if url.scheme == "https" else HTTPConnection)(url.netloc)
+        connection.request("GET", (url.path or "/") + (f"?{url.query}" if url.query else ""))
+        if not 200 <= (status := connection.getresponse().status) < 400:
+            raise OSError(f"HTTP status {status}")
+
+    return get

@@ -1,0 +1,130 @@
+"""`Holding`: the agent's half of `raftctl units hold` and `resume`. Call `follow` regularly.
+
+A hold is a lease of ten years. It has a key in the queue of each lock of the set, next to the
+agent's own. So the locks stay taken when the agent's session ends, even for agents that know
+nothing of holds. A key gets there by deleting the waiting keys before it; their owners queue again.
+
+    step       set by    meaning
+    asked      hold      the lease exists, but has no place in a queue. Anybody may withdraw it
+    taken      agent     the keys are queued. The agent moves them up and saves the hold on its disk
+    saved      agent     the agent no longer starts, checks or stops the set
+    resuming   resume    the agent moves its session up behind the hold, deletes its file, and only
+                         then revokes the lease. It never relies on this hold again
+
+`resume --force` revokes the lease without the agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftctl.elect import records
+from raftctl.elect.candidates import HELD_SILENT
+from raftctl.elect.files import Files
+from raftctl.elect.queue import Place, Queue, key_of
+from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, TAKEN, Hold
+from raftctl.elect.tenure import Tenure
+from raftd.client.values import Compare, Delete, Item, Put
+
+
+class Holding:
+    """`lease` is that of a hold for this host, in any step, or 0."""
+
+    def __init__(self, queue: Queue, tenure: Tenure, files: Files) -> None:
+        self._queue = queue
+        self._tenure = tenure
+        self._files = files
+        self._key = f"{HOLDS}{queue.unit}"
+        self._confirmed: tuple[Item, Sequence[str]] | None = None
+        self.lease = 0
+
+    def follow(self, place: Place, further: Sequence[str]) -> None:
+        """Take the next step. `further` are the set's other locks. Raises CallFailed, OSError."""
+        queue, tenure = self._queue, self._tenure
+        item = queue.get(self._key)
+        if (item, further) == self._confirmed if tenure.hold else item is None:
+            return
+        if not tenure.hold and not self._concerns(place, item):
+            return
+        item = queue.get(self._key, stale=False)
+        hold = records.decode(Hold(), item.value if item else "")
+        is_own = hold.node == queue.own(place).node
+        self.lease = hold.lease if is_own else 0
+        if tenure.hold not in {None, self.lease}:  # it was ended by force
+            tenure.end_in(0)
+            self._save(None)
+            tenure.renew()
+        if item is None or item.lease != hold.lease:
+            return
+        if hold.step == ASKED:
+            if tenure.has_lock and self._take(item, hold):
+                self.follow(place, further)
+        elif is_own and hold.step == RESUMING:
+            self._resume(place, further)
+        elif is_own:
+            self._keep(place, further, item, hold)
+
+    def _concerns(self, place: Place, item: Item | None) -> bool:
+        node = records.decode(Hold(), item.value if item else "").node
+        return self._tenure.has_lock or node == self._queue.own(place).node
+
+    def _take(self, item: Item, hold: Hold) -> bool:
+        if hold.lease == self.lease:
+            key = Put(key_of(self._queue.unit, hold.lease), HELD_SILENT, lease=hold.lease)
+            return self._step(item, hold._replace(step=TAKEN), key)
+        if self._queue.write(Delete(item.key), only_if=_unchanged(item)):  # the set has moved
+            self._queue.revoke(hold.lease)
+        return False
+
+    def _keep(self, place: Place, further: Sequence[str], item: Item, hold: Hold) -> None:
+        self._queue.claim(hold.lease, further)
+        if not self._close_ranks(place.lease, hold.lease, further) and not self._tenure.hold:
+            self._queue.revoke(hold.lease)  # another host has got a lock before the hold
+            return
+        self._save(hold.lease)
+        self._tenure.permit()
+        if hold.step == TAKEN:
+            self._step(item, hold._replace(step=SAVED))
+        self._confirmed = (item, further)
+
+    def _resume(self, place: Place, further: Sequence[str]) -> None:
+        queue, tenure = self._queue, self._tenure
+        queue.claim(place.lease, further)
+        if self._close_ranks(self.lease, place.lease, further):
+            place.check()
+            tenure.has_lock = True
+            tenure.permit()
+        elif tenure.may_run:  # stop first
+            tenure.end_in(0)
+            self._save(None)
+            return
+        self._save(None)
+        queue.revoke(self.lease)
+
+    def _close_ranks(self, holder: int, heir: int, further: Sequence[str]) -> bool:
+        """Returns True if the lease `heir` has each lock, or gets it directly after `holder`."""
+        is_next = True
+        for unit in (self._queue.unit, *further):
+            leases = [each.lease for each in self._queue.candidates(unit, stale=False)]
+            if heir not in leases or leases[0] not in {holder, heir}:
+                is_next = False
+            elif between := leases[1 : leases.index(heir)]:
+                still_wait = [Compare(key_of(unit, holder), ">", created=0)]
+                deletes = [Delete(key_of(unit, each)) for each in between]
+                is_next &= self._queue.write(*deletes, only_if=still_wait)
+        return is_next
+
+    def _step(self, item: Item, hold: Hold, *more: Put) -> bool:
+        put = Put(item.key, records.encode(hold), lease=hold.lease)
+        return self._queue.write(put, *more, only_if=_unchanged(item))
+
+    def _save(self, lease: int | None) -> None:
+        if lease != self._tenure.hold or lease != self._files.hold():
+            self._tenure.hold = lease or self._tenure.hold  # so the disk may take its time
+            self._tenure.feed()
+            self._files.save_hold(lease)
+            self._tenure.hold = lease
+
+
+def _unchanged(item: Item) -> list[Compare]:
+    return [Compare(item.key, modified=item.modified)]

@@ -1,0 +1,232 @@
+"""`Runner`: finds, guards, starts, watches and stops the set on this host.
+
+systemd may take any time to answer. So each method that asks it takes a function `wait`, calls that
+again and again meanwhile, and lets its exceptions pass.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+
+from raftctl.elect.admission import Sets, Verdict, judge, unsaved_sets
+from raftctl.elect.files import Files
+from raftctl.elect.host import Host
+from raftctl.elect.unit import ADDRESS, Unit, read, show
+from raftctl.elect.unit_set import Graph, Member, further_locks
+
+Wait = Callable[[], None]
+
+CHANGING_S = 0.5
+"""How often systemd is asked while a unit starts or stops."""
+UNSEEN_S = 5.0
+"""And how often if a unit has no process, so that no file shows its end."""
+
+
+class Runner:
+    """`units` is what systemd has last said about the `members`."""
+
+    def __init__(self, name: str, host: Host, files: Files) -> None:
+        self._name = name
+        self._host = host
+        self._files = files
+        self.members = files.members()
+        self.further_locks = further_locks(self.members)
+        self.units: dict[str, Unit] = {}
+        self._generation: int | None = None
+        self._hints: dict[str, set[str]] = {}
+        self._started: set[str] = set()
+        self._invocations: list[str] = []
+        self._ask_at = 0.0
+        self._was_active: set[str] = set()
+        self._was_sound: set[str] = set()
+
+    # ---- what belongs to the set
+
+    def is_outdated(self) -> bool:
+        """systemd was reloaded, or has started an instance of a template for parts."""
+        started = {each for each in self._files.started() if "@" in each}
+        new, self._started = started - self._started - self.units.keys(), started
+        templates = {each for m in self.members for each in self._hints.get(m.name, ())}
+        if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
+            self._generation = None
+        return self._files.generation() != self._generation
+
+    def refresh(self, wait: Wait) -> Verdict:
+        """Find the members, and guard them."""
+        files, is_first = self._files, not self.units
+        if (generation := files.generation()) != self._generation:
+            self._hints = files.hints()
+        graph = Graph(lambda names: self._ask(names, wait), self._hints)
+        graph.load([self._name, *(each.name for each in self.members)])
+        while True:
+            saved = files.other_sets()
+            others = {**saved, **unsaved_sets(graph, files)}
+            verdict = judge(graph, self._name, others)
+            members = verdict.members
+            if not is_first:
+                members = self._with_former(members or self.members, graph, others)
+            if self._save(members, saved):
+                break
+        names = {each.name for each in members}
+        self.members, self.further_locks = members, further_locks(members)
+        has_changed = is_first or names != self.units.keys()
+        self.units = {name: graph[name] for name in {self._name, *names}}
+        self._generation, self._ask_at = generation, 0.0
+        if has_changed and names != files.guarded():
+            self._do(wait, "daemon-reload")
+        return verdict
+
+    def _with_former(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
+        """An address that was taken out of the unit's file stays in the set while it runs."""
+        known = {each.name for some in (members, *others.values()) for each in some}
+        former = [m for m in self.members if m.role == "address" and m.name not in known]
+        return members + [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
+
+    def _save(self, members: list[Member], others: dict[str, list[Member]]) -> bool:
+        try:
+            self._files.register()
+            return self._files.save(members, others)
+        except OSError as error:
+            self._host.log(f"cannot save the set, so its guards may be outdated: {error}")
+            return True
+
+    # ---- starting and watching
+
+    @property
+    def root(self) -> Unit:
+        return self.units.get(self._name, Unit())
+
+    @property
+    def is_up(self) -> bool:
+        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
+        return self.root.is_active and all(unit.is_active for unit in needed)
+
+    def left(self) -> list[str]:
+        """The members that have not stopped, or have left processes behind."""
+        return [each.name for each in self.members if self._is_left(each)]
+
+    def was_started(self) -> bool:
+        """This needs no process, so it can be asked often."""
+        return any(self._files.invocation(each.name) for each in self.members)
+
+    def start(self, wait: Wait) -> None:
+        """What is active is not started again: that would repeat its one-shot dependencies."""
+        self._was_active, self._was_sound = set(), set()
+        if self.root.has_ended:
+            pulled = {name for each in self.members if each.starts for name in self._pulls(each)}
+            names = [each.name for each in self.members if each.starts and each.name not in pulled]
+            names = list(dict.fromkeys([self._name, *names]))
+        else:
+            needed = [each.name for each in self.members if self._must_run(each)]
+            names = [name for name in needed if self.units[name].has_ended]
+        self._ask_at = 0.0
+        if names:
+            self._do(wait, "start", "--", *names)
+
+    def _pulls(self, member: Member) -> tuple[str, ...]:
+        return self.units[member.name].pulls
+
+    def watch(self, wait: Wait) -> bool:
+        """Bring `units` up to date. Returns True if a unit that must run was started or stopped."""
+        invocations = [self._files.invocation(each.name) for each in self.members]
+        if invocations == self._invocations and self._host.now() < self._ask_at:
+            return False
+        before = self.units
+        self._update(wait)
+        self._invocations, pause_s = invocations, math.inf
+        for each, invocation in zip(self.members, invocations, strict=True):
+            unit = self.units[each.name]
+            if not unit.is_active and not unit.has_ended and self._must_run(each):
+                pause_s = CHANGING_S
+            elif not unit.has_ended and not invocation:
+                pause_s = min(pause_s, UNSEEN_S)
+            if unit.is_active:
+                self._was_active.add(each.name)
+            if unit.state != "failed":
+                self._was_sound.add(each.name)
+        self._ask_at = self._host.now() + pause_s
+        needed = [each.name for each in self.members if self._must_run(each)]
+        return any(before[name].since != self.units[name].since for name in needed)
+
+    def failure(self, *, was_up: bool) -> str | None:
+        """How the set has ended, if it has. A failed part comes first: it may be the cause."""
+        ended = [each.name for each in self.members if self._has_failed(each, was_up=was_up)]
+        if not ended:
+            return None
+        name = min(ended, key=lambda name: self.units[name].state != "failed")
+        how = self.units[name].how_ended(was_active=name in self._was_active)
+        return how if name == self._name else f"has failed ({name} {how})"
+
+    def _has_failed(self, member: Member, *, was_up: bool) -> bool:
+        unit = self.units[member.name]
+        # A unit that has joined a running set starts with it only the next time.
+        was_started = member.starts and not was_up
+        if unit.state == "failed" and member.role != "triggered":
+            return was_started or member.name in self._was_sound
+        was_started |= member.name in self._was_active
+        return unit.has_ended and was_started and self._must_run(member)
+
+    def _must_run(self, member: Member) -> bool:
+        unit = self.units[member.name]
+        may_end = unit.ends_by_itself or unit.was_skipped or bool(unit.triggered_by)
+        return member.name == self._name or (member.starts and not may_end)
+
+    # ---- stopping
+
+    def stop(self, wait: Wait) -> list[str]:
+        """One attempt. Returns `left()`. Mounts go last, when no process of the set uses them."""
+        self._stop([each for each in self.members if each.role != "mount"], wait)
+        if self.is_outdated() or any(each.role == "mount" for each in self.members):
+            self.refresh(wait)  # another unit may need a mount by now
+        rest = [each for each in self.members if self._is_left(each)]
+        if all(each.role == "mount" for each in rest):
+            self._stop(rest, wait)
+        return self.left()
+
+    def _stop(self, members: Sequence[Member], wait: Wait) -> None:
+        if not members:
+            return
+        self._do(wait, "stop", "--", *(each.name for each in members))
+        self._update(wait)
+        for each in members:
+            if self.units[each.name].has_ended and self._host.processes(each.group):
+                self._host.tell(f"kills the processes that {each.name} has left behind")
+                self._host.kill(each.name, each.group)
+
+    def kill(self) -> None:
+        """This needs no systemd. A mount cannot be killed, and its umount must not be."""
+        for each in self.members:
+            if not each.name.startswith(ADDRESS) and each.name.endswith((".service", ".socket")):
+                self._host.kill(each.name, each.group)
+        for each in self.members:
+            if each.name.startswith(ADDRESS):
+                self._host.remove_address(each.name, each.group)
+
+    def _is_left(self, member: Member) -> bool:
+        return not self.units[member.name].has_ended or bool(self._host.processes(member.group))
+
+    # ---- systemd
+
+    def _update(self, wait: Wait) -> None:
+        names = [each.name for each in self.members] or [self._name]
+        self.units = dict(zip(names, self._ask(names, wait), strict=True))
+
+    def _ask(self, names: Sequence[str], wait: Wait) -> list[Unit]:
+        while True:
+            found = read(self._do(wait, *show(*names)))
+            if len(found) == len(names) and found[-1].state:
+                return found
+            again = self._host.now() + CHANGING_S
+            while self._host.now() < again:
+                wait()
+
+    def _do(self, wait: Wait, *words: str) -> str:
+        """Run a systemctl, and return its output."""
+        command = self._host.begin(*words)
+        try:
+            while not command.has_ended():
+                wait()
+        finally:
+            output = command.close()
+        return output

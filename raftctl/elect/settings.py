@@ -1,0 +1,136 @@
+"""`load`: the settings of an elected unit on this host, from /etc/raftd/units/NAME.toml."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from raftctl.elect.unit import ADDRESS
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.margins import Margins
+from raftd import quantities
+from raftd.client.leases import MAX_TTL_S, MIN_TTL_S, SESSION_TTL_S
+
+DIRECTORY = "/etc/raftd/units"
+_KINDS = ("command", "tcp", "http")
+_DAY_S = 86_400
+
+
+class CheckSettings(NamedTuple):
+    """`kind` is command, tcp or http. With `standby`, the check also runs on hosts that wait."""
+
+    kind: str
+    target: str
+    interval_s: float = 2.0
+    timeout_s: float = 2.0
+    failures: int = 3
+    grace_s: float = 30.0
+    standby: bool = False
+
+
+class Settings(NamedTuple):
+    margins: Margins = Margins()
+    check: CheckSettings | None = None
+
+
+def path_of(name: str) -> str:
+    """As everywhere, the name of a service may be written with or without its suffix."""
+    short, full = (f"{DIRECTORY}/{each}.toml" for each in (name.removesuffix(".service"), name))
+    return full if os.path.lexists(full) and not os.path.lexists(short) else short
+
+
+def load(name: str) -> Settings:
+    """The defaults if there is no file. Raises Failure."""
+    path = path_of(name)
+    try:
+        with open(path, "rb") as file:  # noqa: PTH123
+            import tomllib  # noqa: PLC0415 - most units have no file
+
+            status = os.fstat(file.fileno())
+            if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
+                sentence = f"others than root can change {path}: use `chown root` and `chmod 644`"
+                raise Failure(sentence, ExitCode.USAGE)
+            return _settings(name, tomllib.load(file))
+    except FileNotFoundError:
+        return Settings()
+    except OSError as error:
+        raise Failure(f"cannot read {path}: {error.strerror}", ExitCode.NOT_PERMITTED) from None
+    except (ValueError, RecursionError) as error:
+        raise Failure(f"{path}: {error}", ExitCode.USAGE) from None
+
+
+def _settings(name: str, table: Mapping[str, Any]) -> Settings:
+    _check_names(table, ("ttl", "stop_time", "check"), "")
+    margins = Margins(_seconds(table, "ttl", SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S))
+    if "stop_time" in table:
+        margins = margins._replace(stop_s=_seconds(table, "stop_time", 0, 0, MAX_TTL_S))
+    if margins.term_s >= margins.ttl_s:
+        raise ValueError(f"stop_time must be well below ttl, which is {margins.ttl_s:g} s")
+    return Settings(margins, _check(name, table["check"]) if "check" in table else None)
+
+
+def _check(name: str, table: object) -> CheckSettings:
+    if not isinstance(table, dict):
+        raise ValueError("check must be a section: [check]")  # noqa: TRY004
+    names = (*_KINDS, "interval", "timeout", "failures", "grace", "standby")
+    _check_names(table, names, " in [check]")
+    kinds = [each for each in _KINDS if each in table]
+    if len(kinds) != 1:
+        raise ValueError("[check] needs exactly one of command, tcp and http")
+    usual = CheckSettings(kinds[0], _target(kinds[0], table[kinds[0]]))
+    failures = table.get("failures", usual.failures)
+    if type(failures) is not int or failures < 1:
+        raise ValueError(f"failures must be a whole number from 1, not {failures!r}")
+    # A check of the floating address itself cannot tell whether a standby works.
+    ip = name.removeprefix(ADDRESS).partition("-")[0]
+    standby = table.get("standby", name.startswith(ADDRESS) and ip not in usual.target)
+    if not isinstance(standby, bool):
+        raise ValueError(f"standby must be true or false, not {standby!r}")  # noqa: TRY004
+    return usual._replace(
+        interval_s=_seconds(table, "interval", usual.interval_s, 0.1, _DAY_S),
+        timeout_s=_seconds(table, "timeout", usual.timeout_s, 0.1, _DAY_S),
+        failures=failures,
+        grace_s=_seconds(table, "grace", usual.grace_s, 0, _DAY_S),
+        standby=standby,
+    )
+
+
+def _target(kind: str, value: object) -> str:
+    if kind == "tcp" and str(value).isdecimal():
+        value = f"localhost:{value}"
+    text = value.strip() if isinstance(value, str) and "\0" not in value else ""
+    if text and (kind == "command" or _is_address(kind, text)):
+        return text
+    example = {"command": "pg_isready -q", "tcp": "localhost:80", "http": "http://localhost/"}[kind]
+    raise ValueError(f'{kind} must look like "{example}", not {value!r}')
+
+
+def _is_address(kind: str, text: str) -> bool:
+    from urllib.parse import urlsplit  # noqa: PLC0415 - only for such checks
+
+    try:
+        url = urlsplit(f"//{text}" if kind == "tcp" else text)
+        port = url.port
+    except ValueError:
+        return False
+    if not url.hostname or url.username or not all("!" <= each <= "~" for each in text):
+        return False
+    return bool(port) and not url.path if kind == "tcp" else url.scheme in {"http", "https"}
+
+
+def _check_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
+    if unknown := sorted(table.keys() - set(names)):
+        raise ValueError(f"there is no setting {unknown[0]!r}{where}, only {', '.join(names)}")
+
+
+def _seconds(table: Mapping[str, Any], key: str, usual: float, low: float, high: float) -> float:
+    value = table.get(key, usual)
+    try:
+        seconds = value if type(value) in {int, float} else quantities.duration_s(str(value))
+    except ValueError as error:
+        raise ValueError(f"{key}: {error}") from None
+    if not low <= seconds <= high:
+        raise ValueError(f"{key} must be from {low:g} to {high:g} seconds, not {value!r}")
+    return round(float(seconds), 3)

@@ -1,0 +1,171 @@
+"""What belongs to an elected unit: `discover` returns its set, as a list of `Member`s.
+
+    part       stops with a member (PartOf=), or a member starts it and it is bound to one
+    address    a floating address that a member starts, directly or through other services
+    trigger    a socket, timer or path that starts a member
+    triggered  a service that a trigger in the set starts
+    mount      a member needs it, and nothing else does that runs, starts at boot or is elected
+
+Other dependencies are not in the set. They may run on every host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit
+
+_BOOT = {
+    f"{name}.target"
+    for name in (
+        *("sysinit", "basic", "multi-user", "graphical"),
+        *("local-fs", "remote-fs", "sockets", "timers", "paths"),
+    )
+}
+_NEVER = (AGENT, "raftd@", "raftd.target", "-.mount")
+_KERNEL_MOUNTS = ("proc-", "sys-", "dev-")
+_MOUNTS = (".mount", ".automount")
+
+
+class Member(NamedTuple):
+    """`role` is "elected" or one of the words above. `starts`: it starts with the set. `group` is
+    its control group, if it can have processes."""
+
+    name: str
+    role: str
+    starts: bool = True
+    group: str = ""
+
+
+class Graph:
+    """The dependencies between units. `ask` has systemd show some; each is asked for only once.
+    `hints` has, for a unit, others whose files name it: systemd knows only those it has loaded."""
+
+    def __init__(
+        self, ask: Callable[[Sequence[str]], list[Unit]], hints: Mapping[str, Collection[str]]
+    ) -> None:
+        self._ask = ask
+        self.hints = hints
+        self.units: dict[str, Unit] = {}
+
+    def load(self, names: Iterable[str]) -> None:
+        if missing := sorted(set(names) - set(self.units)):
+            self.units.update(zip(missing, self._ask(missing), strict=True))
+
+    def __getitem__(self, name: str) -> Unit:
+        self.load([name])
+        return self.units[name]
+
+    def starts_at_boot(self, name: str, without: Collection[str] = ()) -> bool:
+        """Whether the host starts it, other than through the units in `without`."""
+        seen, found = {name, *without}, {name}
+        while found and not found & _BOOT:
+            self.load(found)
+            units = [self[each] for each in found]
+            found = {each for unit in units for each in unit.pulled_by + unit.triggered_by} - seen
+            seen |= found
+        return bool(found)
+
+    def pulled(self, names: Iterable[str], through: Collection[str]) -> set[str]:
+        """`names`, and what they start: directly, through services, or through `through`."""
+        seen = set(names)
+        found = set(seen)
+        while found:
+            self.load(found)
+            new = {each for name in found for each in self[name].pulls} - seen
+            seen |= new
+            found = {each for each in new if each.endswith(".service") or each in through}
+        return seen
+
+
+def discover(graph: Graph, root: str, others: Collection[str] = ()) -> list[Member]:
+    """The elected unit comes first. `others` are the units in this host's other sets."""
+    roles = {root: "elected"}
+    while found := _neighbours(graph, roles, others):
+        roles |= found
+    roles |= dict.fromkeys(_mounts(graph, roles, others), "mount")
+    # The guard skips an enabled part at boot, so it must start with the set.
+    enabled = [name for name in roles if roles[name] == "part" and _is_enabled(graph[name])]
+    started = graph.pulled([root, *enabled], roles)
+    return [Member(name, role, name in started, graph[name].group) for name, role in roles.items()]
+
+
+def _is_enabled(unit: Unit) -> bool:
+    return not _BOOT.isdisjoint(unit.pulled_by)
+
+
+def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str]) -> dict[str, str]:
+    """The units that belong to the set because of those in `roles`."""
+    pulled = graph.pulled(roles, ())
+    near = {each for each in pulled if each.endswith((".service", *TRIGGERS))}
+    for name in roles:
+        unit = graph[name]
+        near.update(unit.parts, unit.triggers, unit.triggered_by, graph.hints.get(name, ()))
+    graph.load(each for each in near if "@." not in each)  # a template is no unit
+    found = {}
+    for name in sorted(graph.units.keys() - roles.keys()):
+        unit = graph[name]
+        if unit.id != name or name.startswith(_NEVER) or name.endswith(_MOUNTS):
+            continue
+        is_pulled = name in pulled
+        is_there = unit.load == "loaded" or not unit.has_ended
+        is_free = is_pulled or name not in others
+        if is_there and is_free and (role := _role(unit, roles.keys(), is_pulled=is_pulled)):
+            found[name] = role
+    return found
+
+
+def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | None:
+    def any_member(names: Iterable[str]) -> bool:
+        return any(each in members for each in names)
+
+    if is_pulled and unit.id.startswith(ADDRESS):
+        return "address"
+    if any_member(unit.triggers):
+        return "trigger"
+    if is_pulled and any_member(unit.part_of + unit.binds_to):
+        return "part"
+    # One that the set does not start, and that is also part of something else, serves both.
+    if unit.part_of and all(each in members for each in unit.part_of):
+        return "part"
+    return "triggered" if any_member(unit.triggered_by) else None
+
+
+def _mounts(graph: Graph, members: Collection[str], others: Collection[str]) -> list[str]:
+    mounts: set[str] = set()
+    found = set(members)
+    while found:  # a mount needs the one above it
+        units = [graph[name] for name in found]
+        near = {each for unit in units for each in unit.pulls + unit.parts + unit.triggered_by}
+        near = {each for each in near - mounts if each.endswith(_MOUNTS)}
+        near = {each for each in near if not each.startswith(_NEVER + _KERNEL_MOUNTS)}
+        graph.load(near)
+        # Without a file, systemd could not mount it again.
+        found = {each for each in near if graph[each].path and graph[each].load == "loaded"}
+        found = {each for each in found if not graph.starts_at_boot(each, members)}
+        mounts |= found
+
+    def is_shared(name: str) -> bool:
+        users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
+        return any(each in others or not graph[each].has_ended for each in users)
+
+    while shared := set(filter(is_shared, mounts)):
+        mounts -= shared
+    return sorted(mounts)
+
+
+def lock_names(name: str) -> set[str]:
+    """The locks for one unit. An address is the same with and without its interface in the name,
+    unless it is link-local."""
+    if name.startswith(ADDRESS) and not name.startswith(f"{ADDRESS}fe80:"):
+        words = name.removeprefix(ADDRESS).removesuffix(".service").split("-")
+        return {name, f"{ADDRESS}{'-'.join(words[:2])}.service"}
+    return {name}
+
+
+def further_locks(members: Sequence[Member]) -> tuple[str, ...]:
+    """The locks that a set needs besides that of its elected unit."""
+    services = [each.name for each in members if each.name.endswith(".service")]
+    roots = {each.name for each in members if each.role == "elected"}
+    return tuple(sorted({lock for name in services for lock in lock_names(name)} - roots))
