@@ -47,6 +47,9 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
     except json.JSONDecodeError as error:
         place = excerpt(error.doc, error.lineno, error.colno)
         sentence = f"{file} is not JSON: {error.msg} (column {error.colno}): {place}"
+        before, after = error.doc[: error.pos].rstrip(), error.doc[error.pos :]
+        if before.endswith(",") and after.startswith(("}", "]")):
+            sentence += "; remove the comma before the closing bracket"
     except UnicodeDecodeError as error:
         sentence = f"{file} is not UTF-8 at byte {error.start}; save it as UTF-8"
     except RecursionError:
@@ -119,7 +122,7 @@ class _Reader:
         if name == "is":
             demand(value in _SIGNS, f"one of {_listed(_SIGNS)}")
         else:
-            demand(type(value) is int, "an integer, without quotes")
+            demand(type(value) is int, "an integer, without quotes or a point")
             demand(-(2**63) <= value < 2**63, "an integer of at most 64 bits")
         return value
 

@@ -23,6 +23,7 @@ from raftd.varlink.handlers import txn
         ('{"compare": [{"key": "k", "is": "=="}]}', 'compare[0].is: is "=="; write one of "="'),
         ('{"compare": [{"key": "k", "absent": false}]}', '"held", "absent": true'),
         ('{"compare": [{"version": 1}]}', 'compare[0]: "key" is missing'),
+        ('{"compare": [],\n}', "comma before"),
         ('{"compare": [], "compare": []}', "compare: given twice"),
         ('{\n"then":\u00a0[]}', 'line 2 is `"then":<U+00A0>[]}`, with U+00A0 NO-BREAK SPACE'),
     ],
