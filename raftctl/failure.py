@@ -146,6 +146,10 @@ _SENTENCES: dict[str, _Entry] = {
         lambda p: f"there is no key {p.bytes_of('key')}: `raftctl kv range` lists the keys",
         ExitCode.NOT_FOUND,
     ),
+    f"{_KV}.CompareFailed": (
+        lambda _: "compare failed: the key is not as expected",
+        ExitCode.COMPARE_FAILED,
+    ),
     f"{_KV}.Trimmed": (
         lambda p: f"the history before revision {p['first']} is gone (limits.history_bytes)",
         ExitCode.NOT_FOUND,

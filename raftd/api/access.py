@@ -19,10 +19,12 @@ from __future__ import annotations
 
 import os
 from enum import Enum
+from functools import cached_property
 
 import msgspec
 
 from raftd.errors import Code, NotPermitted, Refused
+from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.turns import Owner
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.commands import BaseCommand
@@ -32,7 +34,7 @@ from raftd.state_machine.kv.writers import NO_USER, is_administrator
 PREFIX = b"raftd/"
 
 
-class Caller(msgspec.Struct, frozen=True, gc=False):
+class Caller(msgspec.Struct, frozen=True, dict=True):
     """A local user, or the remote `client`. `process` gives no rights: the processes of a user
     take turns."""
 
@@ -50,7 +52,13 @@ class Caller(msgspec.Struct, frozen=True, gc=False):
         who, process = owner
         return cls.remote(who, process) if isinstance(who, str) else cls(who, "", process)
 
-    @property
+    @cached_property
+    def reader(self) -> Reader:
+        """Where its queries wait for a thread."""
+        lane = Lane.NODE if self is DAEMON else Lane.CLIENTS
+        return Reader(lane, Owner(self.client or self.uid, self.process))
+
+    @cached_property
     def is_administrator(self) -> bool:
         return is_administrator(self.uid, DAEMON.uid)
 
@@ -85,8 +93,6 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
 
 def check_command(caller: Caller, command: BaseCommand) -> None:
     """Raises NotPermitted. Both branches of a transaction count."""
-    if caller.is_administrator:
-        return
     match command:
         case commands.Put() | commands.Delete():
             check(caller, Action.WRITE, command.key)

@@ -79,6 +79,8 @@ class Memory:
     def __init__(self, size: int) -> None:
         self.free = size
         self._reserve = size // 4
+        self._shared: dict[int, int] = {}
+        """How many connections hold the bytes with this id."""
 
     @property
     def is_short(self) -> bool:
@@ -93,3 +95,17 @@ class Memory:
             return False
         self.free -= size
         return True
+
+    def share(self, data: bytes) -> bool:
+        """Like `take`, until `unshare`. The same object counts once, however many hold it."""
+        holders = self._shared.get(id(data), 0)
+        if not holders and not self.take(len(data)):
+            return False
+        self._shared[id(data)] = holders + 1
+        return True
+
+    def unshare(self, data: bytes) -> None:
+        self._shared[id(data)] -= 1
+        if not self._shared[id(data)]:
+            del self._shared[id(data)]
+            self.take(-len(data))

@@ -13,18 +13,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
 
 import trio
 
 from raftd.api.access import (
-    DAEMON,
     Action,
     Caller,
     check,
 )
 from raftd.api.limits import within
-from raftd.api.sessions import Place, Session
+from raftd.api.lock_queue import LockQueue
+from raftd.api.sessions import Session
 from raftd.api.store import Store, decode_answer
 from raftd.api.watches import Watches
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
@@ -32,7 +31,7 @@ from raftd.node.node import Node
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
 from raftd.state_machine.kv.locks import MAX_HOLDERS, key_of, value_of
-from raftd.state_machine.kv.queries import Claim, Claims, Query, Turn, Turned
+from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
 MAX_NAME_BYTES = MAX_KEY_BYTES - 17
@@ -46,6 +45,7 @@ class Locks:
         self._node = node
         self._store = store
         self._watches = watches
+        self._queues: dict[bytes, LockQueue] = {}
 
     def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
         """Raises CallFailed if `queue` would. Ask before a session is begun for the lock."""
@@ -102,36 +102,15 @@ class Locks:
                 return outcome.revision if is_new else outcome.results[0].items[0].created
 
     async def _follow(self, lock: bytes, session: Session, token: int, holders: int) -> None:
-        """Look at the queue after each change, until the session has lost its place. If this node
-        cannot look at it now, the holder loses nothing."""
-        lost = None
-        while lost is None:
-            try:
-                lost = await self._look(lock, session, token, holders)
-            except CallFailed:
-                await trio.sleep(RETRY_INTERVAL)
-        session.lose(lost)
-
-    async def _look(self, lock: bytes, session: Session, token: int, holders: int) -> str | None:
-        """Returns after the next change, or says why the session has lost its place. What is read
-        may be a little old, so the next change is the first one after that. Raises CallFailed."""
-        found: Turned = await self._read(Turn(lock, session.id), stale=True)
-        if found.token != token and found.applied_index >= token:
-            return "its key was deleted"
-        if found.token == token:
-            if found.holders != holders:
-                return (
-                    f"others let {found.holders} have the lock at a time, and this one {holders}:"
-                    " all must give the same number"
-                )
-            session.move(Place(found.before, token))
-        with self._watches.watch(
-            lock + b"/", prefix=True, after=found.applied_index, caller=DAEMON
-        ) as watch:
-            await watch.next()
-        return None
-
-    async def _read(self, query: Query, *, stale: bool, timeout: float = TIMEOUT) -> Any:
-        return await self._store.read(
-            query, decode_answer, stale=stale, caller=DAEMON, timeout=timeout
-        )
+        """Tell the session its place, until this is cancelled."""
+        queue = self._queues.get(lock)
+        if queue is None:
+            queue = self._queues[lock] = LockQueue(lock, self._watches)
+            self._node.core.scheduler.in_task(queue.run)
+        queue.add(session, token, holders)
+        try:
+            await trio.sleep_forever()
+        finally:
+            del queue.sessions[session]
+            if not queue.sessions:
+                self._queues.pop(lock).stop()

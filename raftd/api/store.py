@@ -17,15 +17,13 @@ import trio
 from raftd import errors
 from raftd.api.access import (
     Caller,
-    check_command,
     check_query,
 )
 from raftd.api.answer import Answer
 from raftd.api.limits import within
-from raftd.api.validation import validate
+from raftd.api.proposals import Proposals, refusal
 from raftd.node.node import Node
 from raftd.scheduler.promise import Promise
-from raftd.state_machine import features
 from raftd.state_machine.kv import commands, outcome, queries
 from raftd.state_machine.kv.commands import BaseCommand, Changed, Decided, Read, Txn
 from raftd.state_machine.kv.outcome import Outcome
@@ -43,6 +41,7 @@ class Store:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._propose = Proposals(node).propose
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
@@ -62,7 +61,7 @@ class Store:
         applied = self._propose(txn, caller=caller, timeout=timeout)
         done: Promise[Outcome] = Promise()
         deadline = trio.current_time() + timeout
-        applied.when_done(partial(self._read_what_it_has_read, txn, deadline, done))
+        applied.when_done(partial(self._read_what_it_has_read, caller, txn, deadline, done))
         return Answer(done, _itself)
 
     def get(
@@ -124,20 +123,13 @@ class Store:
         """Have all nodes do `command`. Refused: some member does not know it yet."""
         return Answer(self._propose(command, caller=caller, timeout=timeout), _changed)
 
-    def _propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Promise[bytes]:
-        try:
-            validate(command)
-            check_command(caller, command)
-        except errors.CallFailed as error:
-            return Promise.failed(error)
-        if command.feature_level:
-            refusal = features.refusal(command.feature_level, self._node.feature_level)
-            if refusal is not None:
-                return Promise.failed(errors.Refused(refusal, code=errors.Code.NOT_UPGRADED))
-        return self._node.propose(commands.encode(command), uid=caller.uid, timeout=timeout)
-
     def _read_what_it_has_read(
-        self, txn: Txn, deadline: float, done: Promise[Outcome], applied: Promise[bytes]
+        self,
+        caller: Caller,
+        txn: Txn,
+        deadline: float,
+        done: Promise[Outcome],
+        applied: Promise[bytes],
     ) -> None:
         """The result of a transaction does not have it: see raftd.state_machine.kv.commands."""
         try:
@@ -151,7 +143,7 @@ class Store:
             done.set(outcome.outcome(txn, decided, ()))
             return
         deadline = max(deadline, trio.current_time() + _TIME_TO_READ)
-        _Reading(self._node, txn, decided, query, deadline, done).begin()
+        _Reading(self._node, caller, txn, decided, query, deadline, done).begin()
 
     def read(
         self,
@@ -165,7 +157,9 @@ class Store:
         """Ask the state machine. `decode` makes the value of its answer."""
         check_query(caller, query)
         body = commands.encode(query)
-        return Answer(self._node.read(body, stale=stale, timeout=timeout), decode)
+        return Answer(
+            self._node.read(body, stale=stale, timeout=timeout, reader=caller.reader), decode
+        )
 
     def _past(
         self,
@@ -192,6 +186,7 @@ class _Reading(msgspec.Struct, frozen=True):
     """Finds in the history what a transaction has read, and gives `done` the outcome."""
 
     node: Node
+    caller: Caller
     txn: Txn
     decided: Decided
     query: Past
@@ -203,6 +198,7 @@ class _Reading(msgspec.Struct, frozen=True):
             commands.encode(self.query),
             stale=self.node.applied_index >= self.decided.revision,
             timeout=self.deadline - trio.current_time(),
+            reader=self.caller.reader,
         )
         answer.recipient = self.done.recipient
         answer.when_done(self._answered)
@@ -241,6 +237,8 @@ def _result(applied: bytes) -> Changed | Decided:
     match result:
         case commands.Invalid(reason):
             raise errors.Invalid(reason)
+        case commands.Declined(reason, code):
+            raise refusal(code, reason)
         case commands.Refused(reason):
             raise errors.Refused(reason)
     return result

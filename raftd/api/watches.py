@@ -9,55 +9,63 @@ that its part of the history has been trimmed, it gets the error `Trimmed`.
 
 One task reads new changes for all watchers, and sends them to those that wait, because a thousand
 tasks that wake up and read would take ten times as long. A watcher that cannot take them at once is
-woken, and reads for itself. While nobody watches, there is no such task.
+woken, and reads together with others at the same position. While nobody watches, there is no such
+task.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
-from itertools import chain, groupby
-from operator import attrgetter
+from itertools import accumulate, chain
+from operator import itemgetter
 from types import TracebackType
 from typing import Any, Self
 
-import msgspec
 import trio
 
 from raftd.api.access import (
+    DAEMON,
     Action,
     Caller,
     check,
 )
 from raftd.api.limits import within
+from raftd.api.revisions import Change, Encode, Encoded, Revisions, changes_of, unchanged
 from raftd.api.store import decode_answer
 from raftd.errors import CallFailed, Trimmed
 from raftd.node.node import Node
+from raftd.node.requests.lanes import Lane, Reader
+from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv import commands
-from raftd.state_machine.kv.queries import Event, Followed, Following, Keys, Touched
+from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
+from raftd.state_machine.kv.queries import Followed, Following, Keys, Queue, Touched
 
 PROGRESS_INTERVAL = 5.0
 """Seconds after which a watcher without changes is told how far it has come."""
 PAUSE = 0.001
 """Seconds in which changes gather before the watchers get them."""
 READ_TIMEOUT = 60.0
+RETRY_INTERVAL = 0.2
+MAX_PASSED_BYTES = 512 << 10
+"""Of changes that are encoded in one turn of the event loop. Further watchers are only woken."""
+_CHANGES = Reader(Lane.CHANGES)
 
 Watched = tuple[bytes, bool]
 """A key, or, if True, all keys that start with it."""
 
 
-class Change(msgspec.Struct, frozen=True):
-    """All changes of one revision to the watched keys. Without `events`, there were none up to that
-    revision."""
-
-    revision: int
-    events: tuple[Event, ...] = ()
+Page = tuple[int, list[Encoded]]
+"""All changes up to a revision."""
 
 
 class Watches:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._watches: defaultdict[Watched, set[Watch]] = defaultdict(set)
+        self._revisions = Revisions()
+        self._pages: dict[tuple[Following, Encode], Promise[Page]] = {}
         self._is_looking = False
         self.seen = 0
         """Watchers that wait have got, or were woken for, all changes up to this revision."""
@@ -69,22 +77,40 @@ class Watches:
         prefix: bool = False,
         after: int | None = None,
         caller: Caller,
-        encode: Callable[[list[Change]], Any] = list,
-        send_now: Callable[[Any], bool] | None = None,
+        encode: Encode = unchanged,
+        send_now: Callable[[list[Any]], bool] | None = None,
     ) -> Watch:
         """Changes of a key, or of all keys that start with it, after a revision, or from now on.
 
+        The watcher gets each `Change` as `encode` has made it.
         While `next` waits, `send_now` gets changes instead, unless it returns False."""
         check(caller, Action.READ, key, prefix=prefix)
         within("after", after, 0)
         position = self._node.applied_index if after is None else after
-        return Watch(self, (key, prefix), position, send_now, encode)
+        reader = _CHANGES if caller is DAEMON else Reader(Lane.WATCHERS, caller.reader.owner)
+        return Watch(self, (key, prefix), position, send_now, encode, reader)
 
-    async def read(self, query: Following | Touched) -> Any:
+    async def read(self, query: Following | Touched | Queue, reader: Reader = _CHANGES) -> Any:
         """What this node has applied: it asks no other. Raises Trimmed, CallFailed."""
         body = commands.encode(query)
-        answer = await self._node.read(body, stale=True, timeout=READ_TIMEOUT)
+        answer = await self._node.read(body, stale=True, timeout=READ_TIMEOUT, reader=reader)
         return decode_answer(answer)
+
+    async def page(self, query: Following, encode: Encode, reader: Reader) -> Page:
+        """Watchers that ask for the same at the same time share one read. Raises CallFailed."""
+
+        async def make() -> Page:
+            try:
+                found: Followed = await self.read(query, reader)
+            finally:
+                del self._pages[query, encode]
+            changes = changes_of(found.events)
+            return found.last, [self._revisions.encoded(each, encode) for each in changes]
+
+        if (query, encode) not in self._pages:
+            scheduler = self._node.core.scheduler
+            self._pages[query, encode] = scheduler.in_task(make, failures=(Exception,))
+        return await self._pages[query, encode]
 
     def check_position(self, revision: int) -> None:
         """Raises Trimmed if the revision belongs to an older cluster, from whose data this one was
@@ -115,7 +141,7 @@ class Watches:
                 continue
             try:
                 touched: Keys = await self.read(Touched(self.seen))
-                if not any(self._who_watch(touched.keys).values()):
+                if not self._who_watch(sorted(touched.keys)):
                     self.seen = touched.last
                 while self.seen < touched.last:
                     self._pass_on(await self.read(Following(b"", True, self.seen)))
@@ -123,33 +149,49 @@ class Watches:
                 self.seen = error.first
                 for watch in chain.from_iterable(self._watches.values()):
                     watch.wake()
-            except CallFailed:  # the node is too busy
-                await trio.sleep(PAUSE)
+            except CallFailed:  # the state cannot be read now
+                await trio.sleep(RETRY_INTERVAL)
         self._is_looking = False
 
     def _pass_on(self, found: Followed) -> None:
         """Nothing may wait in here: a watcher that waits has always got everything up to `seen`."""
         self.seen = found.last
-        watched = self._who_watch({event.key for event in found.events})
-        theirs: defaultdict[Watched, defaultdict[int, list[Event]]]
-        theirs = defaultdict(lambda: defaultdict(list))
-        for event in found.events:
-            for keys in watched[event.key]:
-                theirs[keys][event.revision].append(event)
-        for keys, revisions in theirs.items():
-            changes = [Change(revision, tuple(events)) for revision, events in revisions.items()]
-            encoded = {each: each(changes) for each in {w.encode for w in self._watches[keys]}}
-            for watch in self._watches[keys]:
-                watch.pass_on(changes, encoded[watch.encode])
+        events = found.events
+        order = sorted(range(len(events)), key=lambda place: events[place].key)
+        keys = [events[place].key for place in order]
+        sizes = [0, *accumulate(size_of(events[place]) for place in order)]
+        left = MAX_PASSED_BYTES
+        for watched, (start, end) in self._who_watch(keys).items():
+            size = sizes[end] - sizes[start]
+            if size > min(left, MAX_FOLLOWED_BYTES):
+                for watch in self._watches[watched]:
+                    watch.pass_on(events[0].revision, found.last, None)
+                continue
+            left -= size
+            changes = changes_of(events[place] for place in sorted(order[start:end]))
+            first, last = changes[0].revision, changes[-1].revision
+            encoded: dict[Encode, list[Any]] = {}
+            for watch in self._watches[watched]:
+                if watch.encode not in encoded:
+                    encoded[watch.encode] = [*map(watch.encode, changes)]
+                watch.pass_on(first, last, encoded[watch.encode])
 
-    def _who_watch(self, keys: Iterable[bytes]) -> dict[bytes, set[Watched]]:
-        """For each of these keys, what includes it and has watchers."""
+    def _who_watch(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
+        """What has watchers and includes some of these sorted keys, with their start and end."""
         lengths = {len(key) for key, prefix in self._watches if prefix}
-        return {
-            key: {(key, False), *((key[:length], True) for length in lengths)}
-            & self._watches.keys()
-            for key in keys
-        }
+        candidates: Iterable[Watched] = self._watches
+        if len(keys) * (len(lengths) + 1) < len(self._watches):
+            prefixes = {(key[:length], True) for key in keys for length in lengths}
+            candidates = sorted((prefixes | {(key, False) for key in keys}) & self._watches.keys())
+        found = {}
+        for key, prefix in candidates:
+            start = bisect_left(keys, key)
+            end = bisect_right(
+                keys, key, start, key=itemgetter(slice(len(key) if prefix else None))
+            )
+            if start < end:
+                found[key, prefix] = start, end
+        return found
 
 
 class Watch:
@@ -160,9 +202,11 @@ class Watch:
         watches: Watches,
         watched: Watched,
         position: int,
-        send_now: Callable[[Any], bool] | None = None,
-        encode: Callable[[list[Change]], Any] = list,
+        send_now: Callable[[list[Any]], bool] | None = None,
+        encode: Encode = unchanged,
+        reader: Reader = _CHANGES,
     ) -> None:
+        self._reader = reader
         self.encode = encode
         self._watches = watches
         self.watched = watched
@@ -171,7 +215,9 @@ class Watch:
         """All changes up to this revision have been read."""
         self._told = position
         """The last revision that the watcher has got."""
-        self._changes: deque[Change] = deque()
+        self._changes: deque[Encoded] = deque()
+        self._current: Encoded | None = None
+        """What the watcher is sending. Others can share it while it is kept here."""
         self._news: trio.Event | None = None
         """Ends the wait for changes; None: there is no wait."""
 
@@ -191,21 +237,22 @@ class Watch:
         if self._news is not None:
             self._news.set()
 
-    def pass_on(self, changes: list[Change], encoded: Any) -> None:
-        """These are new. If they cannot be sent now, or some were read before, `next` reads."""
+    def pass_on(self, first: int, last: int, encoded: list[Any] | None) -> None:
+        """Revisions `first` to `last` are new. If they are not encoded or cannot be sent now, or
+        some were read before, `next` reads."""
         if self._news is None or self._news.is_set():
             return  # it reads anyway
-        first = changes[0].revision
         if self._position < first:
             self._position = first - 1  # there was no change for it before
-            if self._send_now is not None and self._send_now(encoded):
-                self._position = self._told = changes[-1].revision
+            if encoded and self._send_now is not None and self._send_now(encoded):
+                self._position = self._told = last
                 return
         self._news.set()
 
-    async def next(self) -> Change:
+    async def next(self) -> Any:
         """The next revision with changes, or after a while how far the watch has come. Raises
         Trimmed if it is too late, and CallFailed."""
+        self._current = None
         while not self._changes:
             await self._read()
             if self._changes:
@@ -215,10 +262,10 @@ class Watch:
             # Nobody has woken this one, so there was no change for it up to there.
             self._position = max(self._position, self._watches.seen)
             if self._position > self._told:
-                self._changes.append(Change(self._position))
-        change = self._changes.popleft()
+                self._changes.append(Encoded(self._position, self.encode(Change(self._position))))
+        change = self._current = self._changes.popleft()
         self._told = change.revision
-        return change
+        return change.data
 
     async def _has_news(self) -> bool:
         """Wait for that, but not for long."""
@@ -234,7 +281,10 @@ class Watch:
         """The next changes, if there are any. One answer may only have looked at a part."""
         while self._position < self._watches.seen and not self._changes:
             self._watches.check_position(self._position)
-            found = await self._watches.read(Following(*self.watched, self._position))
-            self._position = max(self._position, found.last)
-            for revision, events in groupby(found.events, attrgetter("revision")):
-                self._changes.append(Change(revision, tuple(events)))
+            await self._read_page(self._position)
+
+    async def _read_page(self, after: int) -> None:
+        query = Following(*self.watched, after)
+        last, changes = await self._watches.page(query, self.encode, self._reader)
+        self._position = max(self._position, last)
+        self._changes += changes

@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from typing import Self
 
-from raftd.client import calls
+from raftd.client import calls, deleting
 from raftd.client.aio_network import AnyioNetwork
 from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
@@ -67,7 +67,7 @@ class AsyncClient:
     async def delete(
         self, key: Text, *, prefix: bool = False, timeout: float | None = None
     ) -> Deleted:
-        return await self._pool.do(calls.delete(key, prefix=prefix), timeout)
+        return await deleting.delete(self._pool, key, prefix, timeout)
 
     async def range(
         self,

@@ -237,8 +237,8 @@ def _operation(operation: Operation) -> Parameters:
     match operation:
         case Put(key, value, lease=lease):
             return _given(put=wire(key), value=wire(value), lease=_id(lease))
-        case Delete(key, prefix=prefix):
-            return _given(delete=wire(key), prefix=prefix)
+        case Delete(key, prefix=prefix, limit=limit):
+            return _given(delete=wire(key), prefix=prefix, limit=limit)
         case Get(key, prefix=prefix, limit=limit):
             return _given(get=wire(key), prefix=prefix, limit=limit)
         case Txn():
@@ -317,6 +317,7 @@ def _event(fields: Parameters) -> Event:
         uid=_number(fields, "uid"),
         node=str(fields["node"]),
         time_ms=_number(fields, "time_ms"),
+        client=fields.get("client"),
     )
 
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Self
 
-from raftd.client import calls
+from raftd.client import calls, deleting
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
@@ -74,8 +74,12 @@ class Client:
         return run(self._pool.do(calls.get(key, revision, stale=stale), timeout))
 
     def delete(self, key: Text, *, prefix: bool = False, timeout: float | None = None) -> Deleted:
-        """Delete a key, or all keys that begin with `key`. They need not exist."""
-        return run(self._pool.do(calls.delete(key, prefix=prefix), timeout))
+        """Delete a key, or all keys that begin with `key`. They need not exist.
+
+        Up to 10,000 keys are deleted atomically. More are deleted in steps, and `timeout` holds for
+        each. If a later step fails, the exception is OutcomeUnknown.
+        """
+        return run(deleting.delete(self._pool, key, prefix, timeout))
 
     def range(
         self,

@@ -8,7 +8,7 @@ read and used again. Wherever a call takes a key or a value, it takes `str` and 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Literal, Protocol
 
 Text = str | bytes
@@ -46,7 +46,7 @@ class Item:
 @dataclass(frozen=True, slots=True)
 class Event:
     """One key was set, or deleted if `value` is None. `uid`, `node` and `time_ms` say who did it,
-    where, and when (Unix time). They are None in a resync."""
+    where, and when (Unix time). They are None in a resync. `client` names a remote client."""
 
     revision: int
     key: str
@@ -56,6 +56,7 @@ class Event:
     uid: int | None = None
     node: str | None = None
     time_ms: int | None = None
+    client: str | None = field(default=None, repr=False)
 
     @property
     def text(self) -> str | None:
@@ -152,11 +153,13 @@ class Get:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Delete a key, or all keys that begin with `key`, as part of a transaction."""
+    """Delete a key, or all keys that begin with `key`, as part of a transaction. `limit`: only
+    the first so many."""
 
     key: Text
     _: KW_ONLY
     prefix: bool = False
+    limit: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from raftd.state_machine import answers, copies, database, formats
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.errors import Damaged, OSErrors, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.state_machine.pace import in_time
 from raftd.state_machine.readers import Readers
 from raftd.state_machine.state_machine import Committed
 from raftd.state_machine.tables import Tables
@@ -107,7 +108,7 @@ class SqliteState:
         with self._os_errors, self._transaction as cursor:
             if level != self._level:
                 formats.upgrade(cursor, self._tables, level)
-            results = self._results(cursor, batch)
+            results = in_time(self._writer, self._results, cursor, batch)
             answers.keep(cursor, batch, results)
             last = batch[-1]
             kept = self._context if context is None else context(results)

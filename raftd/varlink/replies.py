@@ -193,12 +193,17 @@ class Replies:
 
         Cancel the stream when `on_break` is called, because this might wait forever.
         """
-        if self._sending or not self.slots or self.slots[0] is not slot:
-            slot.turn = trio.Event()
-            await slot.turn.wait()
-        if self._take(len(part)):
-            await self._write(part, patience or self._limits.stream_write_timeout, files)
-            self._release(len(part))
+        if self._memory.share(part):
+            try:
+                if self._sending or not self.slots or self.slots[0] is not slot:
+                    slot.turn = trio.Event()
+                    await slot.turn.wait()
+                await self._write(part, patience or self._limits.stream_write_timeout, files)
+            finally:
+                self._memory.unshare(part)
+            self._on_progress()
+        else:
+            self._out_of_memory()
         await trio.lowlevel.checkpoint()
 
     def break_off(self) -> None:
@@ -244,9 +249,12 @@ class Replies:
         if self._memory.take(size):
             self.held += size
             return True
+        self._out_of_memory()
+        return False
+
+    def _out_of_memory(self) -> None:
         logger.warning("closed a client: all clients together have too many unread replies")
         self.break_off()
-        return False
 
     def _sent(self, size: int) -> None:
         self.unsent -= size

@@ -92,7 +92,7 @@ class Tasks:
         caller = Call(
             self._caller.caller,
             partial(self._send_part, slot),
-            partial(self._replies.send_part_now, slot),
+            lambda parts: self._replies.send_part_now(slot, b"".join(parts)),
             self._client_has_left,
         )
         try:
@@ -106,11 +106,11 @@ class Tasks:
     async def _send_part(
         self,
         slot: ReplySlot,
-        reply: Reply,
+        reply: Reply | bytes,
         *,
         patience: float | None = None,
         files: Sequence[int] = (),
     ) -> None:
-        part = message.encode_part(reply)
+        part = reply if isinstance(reply, bytes) else message.encode_part(reply)
         await self._replies.send_part(slot, part, patience, files)
         await self._turn(1 + len(part) // _BYTES_OF_CALL)  # the next one probably takes as long

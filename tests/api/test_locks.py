@@ -24,7 +24,7 @@ from raftd.api.store import Store
 from raftd.api.watches import Watches
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Compare, Put, Txn
-from raftd.state_machine.kv.queries import Query, Turn
+from raftd.state_machine.kv.queries import Query, Queue
 from tests.api.test_leases import CALM, USER, exists, leases_of
 from tests.node.cluster import Host, running, until
 
@@ -256,18 +256,17 @@ async def test_a_client_that_comes_back_takes_its_session_over(
         assert not await exists(host, lease)
 
 
-class LateLocks(Locks):
+class LateWatches(Watches):
     """Its first look at the queue finds what there was before others have left."""
 
     def __init__(self, host: Host, leave: Callable[[], Awaitable[object]]) -> None:
-        store = Store(host.node)
-        super().__init__(host.node, store, Watches(host.node))
+        super().__init__(host.node)
         self._leave = leave
         self._is_late = True
 
-    async def _read(self, query: Query, *, stale: bool, timeout: float = 5.0) -> Any:
-        found = await super()._read(query, stale=stale, timeout=timeout)
-        if isinstance(query, Turn) and found.token and self._is_late:
+    async def read(self, query: Query, *reader) -> Any:
+        found = await super().read(query, *reader)
+        if isinstance(query, Queue) and len(found.claims) == 2 and self._is_late:
             self._is_late = False
             await self._leave()
         return found
@@ -284,7 +283,9 @@ async def test_no_change_is_missed_between_a_look_at_the_queue_and_the_watch(
         ):
             await place(first)
             leave = partial(leases_of(host).revoke, first.id, caller=Caller(USER), timeout=5)
-            with LateLocks(host, leave).queue(LOCK, second, b"", caller=Caller(USER)):
+            with Locks(host.node, Store(host.node), LateWatches(host, leave)).queue(
+                LOCK, second, b"", caller=Caller(USER)
+            ):
                 await until(lambda: second.place is not None and second.place.before == 0)
 
 

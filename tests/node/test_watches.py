@@ -12,17 +12,18 @@ import trio
 from trio.testing import MockClock
 
 from raftd.api.access import Caller
+from raftd.api.revisions import Encoded
 from raftd.api.store import Store
 from raftd.api.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watches
-from raftd.errors import Trimmed
-from raftd.node.requests import reads
+from raftd.errors import Busy, Trimmed
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
+from raftd.scheduler.promise import Promise
 from raftd.state_machine import database
-from raftd.state_machine.kv import leases, reading
+from raftd.state_machine.kv import history, leases
 from raftd.state_machine.kv.commands import Delete, Put, Trim, Txn
-from raftd.state_machine.kv.queries import Event, Followed, Following, Touched
+from raftd.state_machine.kv.queries import Event, Following, Touched
 from raftd.state_machine.sqlite import SqliteState
 from raftd.storage.files import REAL_FILES
 from tests.node.cluster import CLUSTER_ID, Cluster, Host, running
@@ -104,9 +105,9 @@ async def test_watchers_that_take_changes_at_once_share_one_reading(
         watches = Watches(host.node)
         read, queries = watches.read, []
 
-        async def counted(query: Following | Touched) -> Any:
+        async def counted(query: Following | Touched, *reader) -> Any:
             queries.append(query)
-            return await read(query)
+            return await read(query, *reader)
 
         monkeypatch.setattr(watches, "read", counted)
         seen: list[list[int]] = [[] for _ in range(10)]
@@ -180,7 +181,7 @@ async def test_a_watch_finds_its_change_behind_many_of_other_keys(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One answer looks at a part of them only, and may have no change of this key."""
-    monkeypatch.setattr(reading, "MAX_FOLLOWED", 3)
+    monkeypatch.setattr(history, "MAX_FOLLOWED", 3)
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         for number in range(10):
@@ -197,7 +198,7 @@ async def test_watchers_are_woken_although_the_node_was_too_busy_at_first(
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         with Watches(host.node).watch(b"k", caller=Caller(0)) as watch:
-            monkeypatch.setattr(reads, "MAX_WAITING", 0)
+            monkeypatch.setattr(host.node, "read", lambda *_, **__: Promise.failed(Busy()))
             now = await put(host, "k")
             await trio.sleep(1)
             monkeypatch.undo()
@@ -210,8 +211,8 @@ class OneChange(Watches):
     def __init__(self) -> None:
         self.seen = 0
 
-    async def read(self, query: object) -> Followed:
-        return Followed((Event(1, b"k", b"", 1, 1, 0, 0, "n1", 0),), 1)
+    async def page(self, *_):
+        return 1, [Encoded(1, Change(1, (Event(1, b"k", b"", 1, 1, 0, 0, "n1", 0),)))]
 
     def check_position(self, revision: int) -> None:
         """It is not too old."""

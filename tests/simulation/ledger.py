@@ -21,6 +21,7 @@ from raftd.state_machine.kv.commands import (
     Txn,
     decode_command,
     decode_result,
+    unwrapped,
 )
 from raftd.state_machine.kv.queries import Item
 from raftd.state_machine.state_machine import Committed
@@ -66,7 +67,7 @@ class Ledger:
             if entry.index <= self._applied:
                 continue
             self._applied = entry.index
-            match entry.body and decode_command(entry.body):
+            match entry.body and unwrapped(decode_command(entry.body)):
                 case Trim(revision):
                     self.trimmed = max(self.trimmed, revision)
                 case Txn() as txn if any(each.key.startswith(NAME) for each in txn.compare):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from sqlite3 import Cursor
 from typing import Any
 
@@ -15,7 +16,7 @@ from raftd.api import leases as api
 from raftd.api.access import Caller
 from raftd.api.locks import Locks
 from raftd.api.sessions import Held, Place, Session
-from raftd.errors import LeaseLost, NoQuorum
+from raftd.errors import CallFailed, LeaseLost, NoQuorum
 from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes
 from raftd.node.requests.leases import Leases
@@ -215,7 +216,12 @@ def waiter_ignores_its_key(patches: Patches) -> None:
         claims = await self.list(lock, stale=False, caller=Caller(0), timeout=5)
         session.move(Place(sum(claim.token < token for claim in claims), token))
 
-    patches.set(Locks, "_look", look)
+    async def follow(*arguments: Any) -> None:
+        while True:
+            with suppress(CallFailed):
+                await look(*arguments)
+
+    patches.set(Locks, "_follow", follow)
 
 
 @mutation("a resumed session has its full time without a new keep-alive", story=stories.late_resume)

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from itertools import groupby
-from operator import attrgetter
 from sqlite3 import Cursor
 from typing import Any
 
 import trio
 
-from raftd.api.watches import Change, Watch, Watches
-from raftd.state_machine.kv import outcome, reading, transactions
+from raftd.api.watches import Watch, Watches
+from raftd.state_machine.kv import history, outcome, transactions
 from raftd.state_machine.kv.commands import Operation, Txn
 from raftd.state_machine.kv.queries import Followed, Following, Trimmed
 from tests.simulation.mutations import mutation
@@ -38,9 +35,9 @@ def refused_half_way(patches: Patches) -> None:
 
 @mutation("a key that does not exist passes any comparison", "watches")
 def missing_key_passes(patches: Patches) -> None:
-    def is_true(cursor: Cursor, compare: Any) -> bool:
+    def is_true(cursor: Cursor, compare: Any, holders: Any) -> bool:
         missing = cursor.execute(transactions._FIND, (compare.key,)).fetchone() is None
-        return missing or original(cursor, compare)
+        return missing or original(cursor, compare, holders)
 
     original = patches.set(transactions, "_is_true", is_true)
 
@@ -53,8 +50,7 @@ def position_before_the_read(patches: Patches) -> None:
     async def read(self: Watch) -> None:
         after, self._position = self._position, max(self._position, self._watches.seen)
         if after < self._position:
-            found = await self._watches.read(Following(*self.watched, after))
-            _take(self, found)
+            await self._read_page(after)
 
     patches.set(Watch, "_read", read)
 
@@ -63,45 +59,38 @@ def position_before_the_read(patches: Patches) -> None:
 def reads_one_part(patches: Patches) -> None:
     async def read(self: Watch) -> None:
         if self._position < self._watches.seen:
-            query = Following(*self.watched, self._position)
-            _take(self, await self._watches.read(query))
+            await self._read_page(self._position)
 
     patches.set(Watch, "_read", read)
 
 
-def _take(watch: Watch, found: Followed) -> None:
-    watch._position = max(watch._position, found.last)
-    for revision, events in groupby(found.events, attrgetter("revision")):
-        watch._changes.append(Change(revision, tuple(events)))
-
-
 @mutation("a watcher that could not take new changes counts them as sent", "watches")
 def refused_and_lost(patches: Patches) -> None:
-    def pass_on(self: Watch, changes: list[Change], encoded: Any) -> None:
+    def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
         is_waiting = self._news is not None and not self._news.is_set()
-        original(self, changes, encoded)
+        original(self, first, last, encoded)
         if is_waiting:
-            self._position = changes[-1].revision
+            self._position = last
 
     original = patches.set(Watch, "pass_on", pass_on)
 
 
 @mutation("new changes are sent to a watcher that has seen a part of them", "watches")
 def sent_twice(patches: Patches) -> None:
-    def pass_on(self: Watch, changes: list[Change], encoded: Any) -> None:
+    def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
         if self._news is not None:
-            self._position = min(self._position, changes[0].revision - 1)
-        original(self, changes, encoded)
+            self._position = min(self._position, first - 1)
+        original(self, first, last, encoded)
 
     original = patches.set(Watch, "pass_on", pass_on)
 
 
 @mutation("new changes are sent to a watcher that still reads earlier ones", "watches")
 def sent_too_early(patches: Patches) -> None:
-    def pass_on(self: Watch, changes: list[Change], encoded: Any) -> None:
+    def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
         if self._news is None:
             self._news = trio.Event()
-        original(self, changes, encoded)
+        original(self, first, last, encoded)
 
     original = patches.set(Watch, "pass_on", pass_on)
 
@@ -119,18 +108,18 @@ def half_a_revision(patches: Patches) -> None:
 def revision_is_split(patches: Patches) -> None:
     def following(cursor: Cursor, wanted: Following, applied_index: int) -> Followed | Trimmed:
         found = original(cursor, wanted, applied_index)
-        most = reading.MAX_FOLLOWED
+        most = history.MAX_FOLLOWED
         if isinstance(found, Followed) and len(found.events) > most:
             return Followed(found.events[:most], found.events[most - 1].revision)
         return found  # type: ignore[no-any-return]
 
-    original = patches.set(reading, "following", following)
+    original = patches.set(history, "following", following)
 
 
 @mutation("of several keys that have changed, only one is looked at", "watches")
 def one_key_is_seen(patches: Patches) -> None:
     def who_watch(self: Watches, keys: Iterable[bytes]) -> Any:
-        return defaultdict(set, original(self, sorted(keys)[-1:]))
+        return {each: (end - 1, end) for each, (_, end) in original(self, keys).items()}
 
     original = patches.set(Watches, "_who_watch", who_watch)
 

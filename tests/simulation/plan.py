@@ -18,7 +18,7 @@ from raftd.node.core import NodeSettings
 from raftd.node.peers import exchange
 from raftd.node.requests import lease_times, leases, reads
 from raftd.raft.state import Settings
-from raftd.state_machine.kv import reading
+from raftd.state_machine.kv import history
 
 FAULTS = (
     "drop",
@@ -130,7 +130,7 @@ class Plan(msgspec.Struct, frozen=True):
         return [
             (watches, "PROGRESS_INTERVAL", 0.5),
             (watches, "READ_TIMEOUT", 0.1),
-            (reading, "MAX_FOLLOWED", 3),
+            (history, "MAX_FOLLOWED", 3),
         ]
 
     @property

@@ -87,6 +87,7 @@ class FakeNode:
 
     def __init__(self) -> None:
         self.name = "node1"
+        self.feature_level = 2
         self._tables = KeyValueTables()
         self._cursor = sqlite3.connect(
             ":memory:", isolation_level=None, check_same_thread=False
@@ -127,12 +128,14 @@ class FakeNode:
         return len(self.log)
 
     def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
-        self.proposals.append(Proposal(commands.decode_command(body), uid, timeout))
+        self.proposals.append(
+            Proposal(commands.unwrapped(commands.decode_command(body)), uid, timeout)
+        )
         return _promise(self._propose, body, uid)
 
     async def _propose(self, body: bytes, uid: int) -> bytes:
         await self._checkpoint()
-        key = getattr(commands.decode_command(body), "key", b"")
+        key = getattr(commands.unwrapped(commands.decode_command(body)), "key", b"")
         if key in self.gates:
             await self.gates[key].wait()
         index = len(self.log) + 1
@@ -142,7 +145,7 @@ class FakeNode:
         self.answered += 1
         return result
 
-    def read(self, query: bytes, *, stale: bool, timeout: float) -> Promise[bytes]:
+    def read(self, query: bytes, *, stale: bool, timeout: float, reader=None) -> Promise[bytes]:
         self.timeouts.append(timeout)
         self.stale.append(stale)
         return _promise(self._read, query)

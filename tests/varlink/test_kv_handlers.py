@@ -66,7 +66,7 @@ async def test_range(socket: Socket, node: FakeNode) -> None:
 
 
 async def grant(node: FakeNode, lease: int) -> None:
-    await node.propose(commands.encode(commands.LeaseGrant(15_000, lease)), uid=0, timeout=1)
+    await node.propose(commands.encode(commands.LeaseGrant(15_000, lease)), uid=4242, timeout=1)
 
 
 async def test_a_lease_is_shown_if_there_is_one(socket: Socket, node: FakeNode) -> None:

@@ -15,7 +15,7 @@ from raftd.state_machine import replay, state_hash
 from raftd.wire import record
 
 MAX_ENTRIES = 1000
-READ_BYTES = 4 << 20
+READ_BYTES = 1 << 20
 _KINDS = {
     EntryType.NO_OP: "no-op",
     EntryType.COMMAND: "command",
@@ -69,14 +69,18 @@ class LogView:
             first = log.last_index - count + 1
         first = max(first, log.first_index)
         last = min(first + count - 1, log.last_index)
-        found: list[Entry] = []
+        found: list[LogEntry] = []
         while first <= last:
             part = await self._read(first, last - first + 1)
             if not part:
                 break
-            found += part
+            found += map(self.describe, part)
             first = part[-1].index + 1
-        return [self.describe(entry) for entry in found]
+            if first <= last:
+                await trio.lowlevel.checkpoint()
+                first = max(first, self._state.log.first_index)
+                last = min(last, self._state.log.last_index)
+        return found
 
     async def _read(self, first: int, count: int) -> list[Entry]:
         entries = self._state.log.slice(first, READ_BYTES)

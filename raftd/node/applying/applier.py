@@ -1,7 +1,8 @@
 """Applies committed entries to the state machine, in order: `Applier.advance`.
 
 `Applier.on_applied` tells others the results. Short batches are applied in the event loop, because
-starting a thread would take longer. Others are applied in a thread.
+starting a thread would take longer. Others, and commands that turn out to be slow, are applied in
+a thread.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
 from raftd.scheduler.promise import Promise
 from raftd.state_machine import features, formats
+from raftd.state_machine.pace import Pace
 from raftd.state_machine.replay import apply_entries
 from raftd.state_machine.state_hash import Diverged
 from raftd.state_machine.state_machine import StateLost
@@ -48,6 +50,7 @@ class Applier:
         self._health = core.health
         self._in_thread = core.scheduler.in_thread
         self._upkeep = upkeep
+        self._pace = Pace(core.machine)
         self._target = self.applied_index = core.machine.last_applied
         self.restores = 0
         """How often the state was replaced by a snapshot, or that was begun."""
@@ -87,7 +90,7 @@ class Applier:
         if entries is None or len(entries) < count or entries[0].type is _FEATURES:
             return False
         try:
-            results = apply_entries(self._machine, entries[:count])
+            results = self._pace.apply(entries[:count])
         except (OSError, Diverged, features.NotSupported):
             return False  # the task tries again, and knows what to do about it
         self._applied(entries[: len(results)], results)
@@ -190,12 +193,7 @@ class Applier:
         or another process has locked the state; any other failure is final."""
         while True:
             try:
-                if entries[0].type is _FEATURES:
-                    results = await self._in_thread(self._apply_level, entries[0])
-                elif len(entries) <= MAX_IN_PLACE and self._is_quick:
-                    results = apply_entries(self._machine, entries)
-                else:
-                    results = await self._in_thread(apply_entries, self._machine, entries)
+                results = await self._step(entries)
             except features.NotSupported as error:
                 raise DirectoryMismatch(self._core.disk.path, str(error)) from error
             except DiskFull as error:
@@ -214,6 +212,15 @@ class Applier:
                 self._health.set_state_problem(None)
                 return results
 
+    async def _step(self, entries: list[Entry]) -> list[bytes]:
+        if entries[0].type is _FEATURES:
+            return await self._in_thread(self._apply_level, entries[0])
+        if entries[0].index == self._pace.slow_index:
+            return await self._in_thread(apply_entries, self._machine, entries[:1])
+        if len(entries) <= MAX_IN_PLACE and self._is_quick:
+            return self._pace.apply(entries)
+        return await self._in_thread(apply_entries, self._machine, entries)
+
     def _apply_level(self, entry: Entry) -> list[bytes]:
         """A new level changes the format of the state, which may take long."""
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
@@ -222,6 +229,8 @@ class Applier:
     # ---- answers
 
     def _applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
+        if not entries:
+            return  # they took too long, and are tried again
         self.applied_index = entries[-1].index
         self._upkeep.applied(entries)
         for call in self.on_applied:

@@ -6,25 +6,29 @@ answers are made a few at a time, and only when the client has room for them.
 
 from __future__ import annotations
 
-from collections import deque
+import logging
 from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 
 import trio
 
-from raftd.errors import Busy, NoQuorum, Refused
+from raftd.errors import Busy, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import NO_LEADER, at_leader
+from raftd.node.requests.lanes import NODE, THREADS, Lane, Reader
 from raftd.raft.raft import NotLeader
 from raftd.raft.update import ReadReady
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
 from raftd.scheduler.sweep import Sweep
+from raftd.scheduler.turns import Turns
 from raftd.state_machine.state_machine import StateLost
 from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
+
+log = logging.getLogger("raftd.node")
 
 MAX_WAITING = 20_000
 MAX_IN_PLACE = 256
@@ -32,20 +36,19 @@ MAX_IN_PLACE_BYTES = 2 << 20
 SLICE_READS = 1024
 SLICE_BYTES = 256 << 10
 """After so many answers, or bytes of them, a thread passes them on to the clients."""
-MAX_THREADS = 4
-"""So that a slow read delays no other. More would not help: only one thread at a time runs
-Python."""
 RETRY_INTERVAL = 0.05
 """Seconds after which a leader that gave no read index is asked again."""
 
 
 class _Read(Promise[bytes]):
-    __slots__ = ("deadline", "index", "query")
+    __slots__ = ("deadline", "index", "lane", "owner", "query", "stale")
 
-    def __init__(self, query: bytes, deadline: float) -> None:
+    def __init__(self, query: bytes, deadline: float, stale: bool, reader: Reader) -> None:
         super().__init__()
         self.query = query
         self.deadline = deadline
+        self.stale = stale
+        self.lane, self.owner = reader
         self.index = 0
         """The entry that must be applied before the answer, or 0 if that is not known yet."""
 
@@ -68,19 +71,21 @@ class Reads:
         self._sweep = Sweep(core.scheduler, self._expire)
         self._resumed: list[_Read] = []
         """Reads whose clients have room for the answer now."""
-        self._slow: deque[_Read] = deque()
+        self._slow: dict[Lane, Turns[_Read]] = {lane: Turns() for lane in Lane}
         """Reads that need a thread."""
-        self._threads = 0
+        self._threads = dict.fromkeys(Lane, 0)
         self._tickets: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
 
-    def read(self, query: bytes, *, stale: bool, timeout: float) -> Promise[bytes]:
+    def read(
+        self, query: bytes, *, stale: bool, timeout: float, reader: Reader = NODE
+    ) -> Promise[bytes]:
         """The state machine's answer. A `stale` read asks no other node. May fail with NoQuorum,
         Busy, Refused."""
-        if len(self.waiting) >= MAX_WAITING:
+        if len(self.waiting) >= MAX_WAITING and reader.lane is Lane.CLIENTS:
             return Promise.failed(
                 Busy(f"{len(self.waiting)} reads are waiting already; try again later")
             )
-        read = _Read(query, self._scheduler.now + timeout)
+        read = _Read(query, self._scheduler.now + timeout, stale, reader)
         self.waiting[read] = None
         self._sweep.watch()
         if stale:
@@ -102,6 +107,8 @@ class Reads:
             if read.index > applied:
                 why = f"this node is behind: it has applied entry {applied}, and needs {read.index}"
                 error = Busy(f"{why}; try again later")
+            elif read.stale or read.index:
+                error = Busy("this node did not finish the query in time; try again later")
             elif leader is None:
                 error = NoQuorum(NO_LEADER)
             else:
@@ -175,10 +182,15 @@ class Reads:
             with self._machine.reading() if len(batch) > 1 else nullcontext():
                 self._answer_in_place(batch)
         else:
-            self._slow += filter(self._is_wanted, batch)
-        if self._slow and self._threads < MAX_THREADS:
-            self._threads += 1
-            self._scheduler.in_task(self._answer_slow)
+            for read in filter(self._is_wanted, batch):
+                self._leave_to_thread(read)
+
+    def _leave_to_thread(self, read: _Read) -> None:
+        lane = read.lane
+        self._slow[lane].add(read)
+        if self._threads[lane] < THREADS[lane]:
+            self._threads[lane] += 1
+            self._scheduler.in_task(self._answer_slow, lane)
 
     def _answer_in_place(self, batch: list[_Read]) -> None:
         size = 0
@@ -188,7 +200,7 @@ class Reads:
             if size < MAX_IN_PLACE_BYTES and self._machine.is_quick(read.query):
                 size += self._finish(read, self._answer_of(self._machine.read_now, read.query))
             else:
-                self._slow.append(read)
+                self._leave_to_thread(read)
 
     def _is_wanted(self, read: _Read) -> bool:
         """Whether to make the answer now. A client that has no room for it gets it later, however
@@ -217,9 +229,10 @@ class Reads:
         resumed, self._resumed = self._resumed, []
         self._answer(resumed)
 
-    async def _answer_slow(self) -> None:
+    async def _answer_slow(self, lane: Lane) -> None:
         """Answer reads in a thread until none is left."""
-        while batch := self._take_slow():
+        rest: list[_Read] = []
+        while batch := self._take_slow(self._slow[lane], rest):
             restores = self._applier.restores
             answers = await self._scheduler.in_thread(self._answers_of, batch)
             if self._applier.restores != restores:
@@ -227,44 +240,57 @@ class Reads:
             for read, answer in zip(batch, answers, strict=False):
                 if not read.is_done:
                     self._finish(read, answer)
-            self._slow.extendleft(reversed(batch[len(answers) :]))
-        self._threads -= 1
+            rest = batch[len(answers) :]
+        self._threads[lane] -= 1
 
-    def _take_slow(self) -> list[_Read]:
-        batch: list[_Read] = []
-        while self._slow and len(batch) < SLICE_READS:
-            read = self._slow.popleft()
+    def _take_slow(self, waiting: Turns[_Read], rest: list[_Read]) -> list[_Read]:
+        """The rest of the last batch, or quick reads up to the first that may take long."""
+        if batch := [*filter(self._is_wanted, rest)]:
+            return batch
+        while waiting and len(batch) < SLICE_READS:
+            read = waiting.next()
             if self._is_wanted(read):
                 batch.append(read)
+                if not self._machine.is_quick(read.query):
+                    break
         return batch
 
-    def _answers_of(self, batch: list[_Read]) -> list[bytes | OSError]:
+    def _answers_of(self, batch: list[_Read]) -> list[bytes | Exception]:
         """Answer the first reads, as many as one slice may have."""
-        answers: list[bytes | OSError] = []
+        answers: list[bytes | Exception] = []
         size = 0
         for read in batch:
             answers.append(answer := self._answer_of(self._machine.read, read.query))
-            size += 0 if isinstance(answer, OSError) else len(answer)
+            size += 0 if isinstance(answer, Exception) else len(answer)
             if size >= SLICE_BYTES:
                 break
         return answers
 
-    def _answer_of(self, read: Callable[[bytes], bytes], query: bytes) -> bytes | OSError:
+    def _answer_of(self, read: Callable[[bytes], bytes], query: bytes) -> bytes | Exception:
         try:
             return read(query)
-        except OSError as error:
+        except Exception as error:
             return error
 
-    def _finish(self, read: _Read, answer: bytes | OSError) -> int:
+    def _finish(self, read: _Read, answer: bytes | Exception) -> int:
         """Returns the answer's size."""
         self.waiting.pop(read, None)
-        if isinstance(answer, OSError):
+        if isinstance(answer, Exception):
             if isinstance(answer, StateLost):
                 self._scheduler.fail(answer)
-            read.fail(Refused(f"the state cannot be read: {answer}"))
+            read.fail(_unreadable(answer))
             return 0
         read.set(answer)
         return len(answer)
+
+
+def _unreadable(error: Exception) -> Refused:
+    """A read changes nothing, so the node can go on even after a bug in it."""
+    if isinstance(error, OSError):
+        return Refused(f"the state cannot be read: {error}", code=Code.UNAVAILABLE)
+    log.error("a read failed unexpectedly", exc_info=error)
+    reason = f"unexpected failure ({type(error).__name__}); the daemon's log has more"
+    return Refused(reason, code=Code.INTERNAL)
 
 
 _NO_INDEX = ReadIndexResponse(None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 
+from raftd.errors import Code
 from raftd.state_machine.kv.commands import MAX_LEASE_KEYS, Delete, Put
 from raftd.state_machine.kv.schema import bounds, event_id, last_event_id
 from raftd.state_machine.state_machine import Committed
@@ -33,6 +34,14 @@ _LEASE = "SELECT closed, keys, (SELECT lease FROM items WHERE key = ?) FROM leas
 
 class TooMuch(Exception):
     """The command is refused: the message says why."""
+
+    def __init__(self, code: Code, reason: str) -> None:
+        super().__init__(reason)
+        self.code = code
+
+
+def no_lease(lease: int) -> TooMuch:
+    return TooMuch(Code.NO_SUCH_LEASE, f"there is no lease {lease}: it has ended, or never existed")
 
 
 class Changes:
@@ -108,16 +117,19 @@ def _join(cursor: sqlite3.Cursor, lease: int, key: bytes) -> None:
     """
     row = cursor.execute(_LEASE, (key, lease)).fetchone()
     if row is None:
-        raise TooMuch(f"there is no lease {lease}: it has ended, or never existed")
+        raise no_lease(lease)
     closed, count, before = row
     if closed:
-        raise TooMuch(f"lease {lease} was closed: {closed}")
+        raise TooMuch(Code.LEASE_CLOSED, f"lease {lease} was closed: {closed}")
     if before == lease:
         return
     if count >= MAX_LEASE_KEYS:
         (count,) = cursor.execute(_COUNT, (lease,)).fetchone()
         if count >= MAX_LEASE_KEYS:
-            raise TooMuch(f"a lease has at most {MAX_LEASE_KEYS} keys, and lease {lease} has them")
+            raise TooMuch(
+                Code.TOO_MANY_KEYS,
+                f"a lease has at most {MAX_LEASE_KEYS} keys, and lease {lease} has them",
+            )
     cursor.execute("UPDATE leases SET keys = ? WHERE id = ?", (count + 1, lease))
 
 

@@ -14,6 +14,8 @@ from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
+from raftd.state_machine.features import RELEASE_0_2
+
 MAX_RANGE = 1000
 MAX_OPERATIONS = 1000
 """Comparisons and operations in one transaction, with those of the transactions inside it."""
@@ -148,11 +150,23 @@ class LeaseClose(BaseCommand, frozen=True, tag=17):
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_REASON)]
 
 
+class OnBehalf(BaseCommand, frozen=True, tag=21):
+    """Do `command` for the entry's user, or for the remote `client`, whose name is stored with it.
+
+    Unless the user is root or `daemon_uid`, the guards hold (guards.py). A refusal has a code."""
+
+    feature_level: ClassVar[int] = RELEASE_0_2
+    command: ForClient
+    daemon_uid: Number
+    client: str = ""
+
+
 Change = Put | Delete | DeletePrefix
 Read = Get | Range
 Operation = Change | Read | Txn
 LeaseCommand = LeaseGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose
-Command = Put | Delete | Txn | Trim | LeaseCommand
+Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf
+ForClient = Put | Delete | Txn | LeaseGrant | LeaseRevoke | LeaseClose
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
@@ -188,7 +202,17 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=4):
     reason: str
 
 
-Result = Changed | Decided | Invalid | Refused
+class Declined(Refused, frozen=True, tag=5):
+    """The same for `OnBehalf`, with a code of raftd.errors."""
+
+    code: str
+
+
+Result = Changed | Decided | Invalid | Refused | Declined
+
+
+def unwrapped(command: Command) -> Command:
+    return command.command if isinstance(command, OnBehalf) else command
 
 
 encode = msgspec.msgpack.encode

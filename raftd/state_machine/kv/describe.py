@@ -18,6 +18,7 @@ from raftd.state_machine.kv.commands import (
     LeaseEnd,
     LeaseGrant,
     LeaseRevoke,
+    OnBehalf,
     Operation,
     Put,
     Range,
@@ -47,6 +48,8 @@ def in_words(command: Command) -> str:
     match command:
         case Txn():
             return _transaction(command)
+        case OnBehalf(inner, _, client):
+            return in_words(inner) + (f" (client {show(client.encode())})" if client else "")
         case Trim():
             return f"trim the history up to revision {command.revision}"
         case LeaseGrant() | LeaseRevoke() | LeaseEnd() | LeaseAge() | LeaseClose():

@@ -8,7 +8,9 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable
 
-from raftd.state_machine.kv.changes import delete_leased
+from raftd.errors import Code
+from raftd.state_machine.kv import writers
+from raftd.state_machine.kv.changes import TooMuch, delete_leased
 from raftd.state_machine.kv.commands import (
     MAX_CHANGES,
     Changed,
@@ -18,7 +20,6 @@ from raftd.state_machine.kv.commands import (
     LeaseEnd,
     LeaseGrant,
     LeaseRevoke,
-    Refused,
 )
 from raftd.state_machine.kv.queries import Lease, Leases, LeasesFound
 from raftd.state_machine.state_machine import Committed
@@ -36,7 +37,8 @@ _INDEXES_PER_MS = 10
 _COLUMNS = "SELECT id, granted, ttl_ms, age_ms, closed, node, uid FROM leases"
 
 
-def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Changed | Refused:
+def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Changed:
+    """Raises TooMuch."""
     match command:
         case LeaseGrant():
             return _grant(cursor, entry, command)
@@ -78,18 +80,24 @@ def find(cursor: sqlite3.Cursor, wanted: Leases, applied_index: int) -> LeasesFo
         statement = f"{_COLUMNS} WHERE id = ?"
         found = (cursor.execute(statement, (id_,)).fetchone() for id_ in sorted({*wanted.ids}))
         rows = [row for row in found if row is not None]
-    return LeasesFound(tuple(Lease(*row) for row in rows), applied_index)
+    return LeasesFound(tuple(map(_lease, rows)), applied_index)
 
 
-def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Changed | Refused:
+def _lease(row: tuple[int, int, int, int, str, str, int]) -> Lease:
+    node, client, privileged = writers.parts(row[5])
+    return Lease(*row[:5], node, row[6], client, privileged)
+
+
+def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Changed:
     if _exists(cursor, FOUNDING):
-        return Refused(
+        raise TooMuch(
+            Code.UNAVAILABLE,
             "this cluster was made from older data about a minute ago, and grants no lease yet:"
-            " somebody may still hold one that it does not know"
+            " somebody may still hold one that it does not know",
         )
     id_ = grant.id or entry.index
     if _exists(cursor, id_):
-        return Refused(f"lease {id_} exists already")
+        raise TooMuch(Code.LEASE_EXISTS, f"lease {id_} exists already")
     cursor.execute(
         "INSERT INTO leases VALUES (?, ?, ?, 0, '', ?, ?, 0)",
         (id_, entry.index, grant.ttl_ms, entry.node, entry.uid),

@@ -5,25 +5,28 @@ hex, as in etcd's clients. The lock belongs to the oldest of these keys, and the
 other keys under NAME/ mean nothing, so a lock may have the same name as a group of keys.
 
 The value says who this is. If N may have the lock at a time, it ends in a zero byte and N, and the
-N oldest have the lock. All must agree on N: see `Turned`.
+N oldest have the lock. All must agree on N.
 """
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
 
+from raftd.errors import Code
+from raftd.state_machine.kv import writers
 from raftd.state_machine.kv.changes import TooMuch
 from raftd.state_machine.kv.commands import MAX_CHANGES
-from raftd.state_machine.kv.queries import Claim, Claims, Locks, Turn, Turned
+from raftd.state_machine.kv.queries import Claim, Claims, Locks, Queue, Queued
 from raftd.state_machine.kv.schema import bounds
 
 _IS_FOR_LOCK = "lease != 0 AND substr(key, ?) = CAST(printf('%x', lease) AS BLOB)"
 """Is this a key of somebody who wants the lock? The argument is where the id begins in it."""
-_VALUE = "(SELECT value FROM events WHERE id = items.event)"
 MAX_HOLDERS = 1000
 _DIGITS = 4
+_END_OF_VALUE = f"(SELECT substr(value, -{_DIGITS + 1}) FROM events WHERE id = items.event)"  # noqa: S608
 
 
 def key_of(lock: bytes, lease: int) -> bytes:
@@ -42,60 +45,61 @@ def _parts_of(value: bytes) -> tuple[bytes, int]:
     return value, 1
 
 
-def holder(cursor: sqlite3.Cursor, lock: bytes, token: int) -> int:
-    """The holder's token, which is the revision that created its key; 0: nobody has the lock. If
-    several have it, `token` if it belongs to one of them.
+class Holders:
+    """Finds the holders of locks in one state, and reads the keys of each lock only once. `most`:
+    of all locks together."""
 
-    Raises TooMuch, because this is done while a transaction is applied."""
-    keys, limits = bounds(lock + b"/")
-    oldest, count = cursor.execute(
-        f"SELECT min(CASE WHEN {_IS_FOR_LOCK} THEN created END), count(*)"  # noqa: S608
-        f" FROM (SELECT key, created, lease FROM items WHERE {keys} LIMIT ?)",
-        (len(lock) + 2, *limits, MAX_CHANGES + 1),
-    ).fetchone()
-    if count > MAX_CHANGES:
-        name = lock.decode(errors="backslashreplace")
-        raise TooMuch(
-            f"more than {MAX_CHANGES} keys begin with {name}/: give the lock another name"
-        )
-    if oldest in {None, token}:
-        return oldest or 0
-    row = cursor.execute(
-        f"SELECT {_VALUE} FROM items WHERE {keys} AND {_IS_FOR_LOCK} AND created = ?",  # noqa: S608
-        (*limits, len(lock) + 2, token),
-    ).fetchone()
-    if row is not None and len(_older(cursor, lock, token)) < _parts_of(row[0])[1]:
-        return token
-    return int(oldest)
+    def __init__(self, cursor: sqlite3.Cursor, most: float = math.inf) -> None:
+        self._cursor = cursor
+        self._most = most
+        self._count = 0
+        self._found: dict[bytes, tuple[int, set[int]]] = {}
+
+    def token(self, lock: bytes, token: int) -> int:
+        """The holder's token, which is the revision that created its key; 0: nobody has the lock.
+        If several have it, `token` if it belongs to one of them. Raises TooMuch."""
+        if lock not in self._found:
+            self._found[lock] = self._read(lock)
+        oldest, tokens = self._found[lock]
+        return token if token in tokens else oldest
+
+    def _read(self, lock: bytes) -> tuple[int, set[int]]:
+        keys, limits = bounds(lock + b"/")
+        (count,) = self._cursor.execute(
+            f"SELECT count(*) FROM (SELECT 1 FROM items WHERE {keys} LIMIT ?)",  # noqa: S608
+            (*limits, MAX_CHANGES + 1),
+        ).fetchone()
+        self._count += count
+        if count > MAX_CHANGES:
+            name = lock.decode(errors="backslashreplace")
+            if self._most < math.inf:
+                name = name[:100]  # a result is small, but released commands keep theirs
+            reason = f"more than {MAX_CHANGES} keys begin with {name}/: give the lock another name"
+            raise TooMuch(Code.TOO_MANY_KEYS, reason)
+        if self._count > self._most:
+            reason = f"more than {self._most} keys begin with the names of these locks"
+            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: compare fewer locks at a time")
+        holds: dict[int, bool] = {}
+        for older, (token, _, holders) in enumerate(_queue(self._cursor, lock, MAX_HOLDERS)):
+            holds.setdefault(token, older < holders)
+        return min(holds, default=0), {token for token, has in holds.items() if has}
 
 
-def _older(cursor: sqlite3.Cursor, lock: bytes, token: int) -> list[int]:
-    """Of each one before it, how many holders it allows."""
+def _queue(cursor: sqlite3.Cursor, lock: bytes, most: int = -1) -> list[tuple[int, int, int]]:
+    """See `Queued`."""
     keys, limits = bounds(lock + b"/")
     rows = cursor.execute(
-        f"SELECT {_VALUE} FROM items WHERE {keys} AND {_IS_FOR_LOCK} AND created < ?",  # noqa: S608
-        (*limits, len(lock) + 2, token),
+        f"SELECT created, lease, {_END_OF_VALUE} FROM items WHERE {keys} AND {_IS_FOR_LOCK}"  # noqa: S608
+        " ORDER BY created, key LIMIT ?",
+        (*limits, len(lock) + 2, most),
     )
-    return [_parts_of(value)[1] for (value,) in rows]
+    return [(token, lease, _parts_of(end or b"")[1]) for token, lease, end in rows]
 
 
-def find(cursor: sqlite3.Cursor, wanted: Locks | Turn, applied_index: int) -> Claims | Turned:
-    if isinstance(wanted, Turn):
-        return _turn(cursor, wanted, applied_index)
+def find(cursor: sqlite3.Cursor, wanted: Locks | Queue, applied_index: int) -> Claims | Queued:
+    if isinstance(wanted, Queue):
+        return Queued(tuple(_queue(cursor, wanted.lock)), applied_index)
     return Claims(tuple(_claims(cursor, wanted.lock)), applied_index)
-
-
-def _turn(cursor: sqlite3.Cursor, wanted: Turn, applied_index: int) -> Turned:
-    own = key_of(wanted.lock, wanted.lease), wanted.lease
-    statement = f"SELECT created, {_VALUE} FROM items WHERE key = ? AND lease = ?"  # noqa: S608
-    row = cursor.execute(statement, own).fetchone()
-    if row is None:
-        return Turned(0, 0, 0, applied_index)
-    token, value = row
-    holders = _parts_of(value)[1]
-    older = _older(cursor, wanted.lock, token)
-    others = next((each for each in older if each != holders), holders)
-    return Turned(token, max(0, len(older) - holders + 1), others, applied_index)
 
 
 def _claims(cursor: sqlite3.Cursor, lock: bytes | None) -> Iterator[Claim]:
@@ -108,7 +112,7 @@ def _claims(cursor: sqlite3.Cursor, lock: bytes | None) -> Iterator[Claim]:
         limits,
     ).fetchall()
     older: Counter[bytes] = Counter()
-    for key, lease, token, node, uid, closed, value, time_ms in rows:
+    for key, lease, token, writer, uid, closed, value, time_ms in rows:
         name = key.rpartition(b"/")[0]
         if not name or key != key_of(name, lease) or lock not in {None, name}:
             continue  # a key for something else
@@ -117,7 +121,8 @@ def _claims(cursor: sqlite3.Cursor, lock: bytes | None) -> Iterator[Claim]:
         since_ms = time_ms
         if holders == 1 and not before:
             since_ms = max(time_ms, _freed(cursor, name, token))
-        yield Claim(name, lease, token, before, since_ms, node, uid, process, closed)
+        node, client, _ = writers.parts(writer)
+        yield Claim(name, lease, token, before, since_ms, node, uid, process, closed, client)
         older[name] += 1
 
 

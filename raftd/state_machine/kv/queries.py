@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raftd.state_machine.kv.commands import MAX_RANGE, Get, Number, Range, Read
+from raftd.state_machine.kv.commands import MAX_RANGE, ForClient, Get, Number, Range, Read
 
 
 class Past(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -69,14 +69,20 @@ class Locks(msgspec.Struct, frozen=True, array_like=True, tag=19):
     lock: bytes | None = None
 
 
-class Turn(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """Where does this lease stand in the queue for the lock?"""
+class Queue(msgspec.Struct, frozen=True, array_like=True, tag=20):
+    """The same for one lock, with only what decides whose turn it is."""
 
     lock: bytes
-    lease: Number
 
 
-Query = Get | Range | Past | History | Span | Following | Touched | Leases | Locks | Turn
+class Vet(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """Would the guards refuse this command now? See guards.py."""
+
+    command: ForClient
+    daemon_uid: int
+
+
+Query = Get | Range | Past | History | Span | Following | Touched | Leases | Locks | Queue | Vet
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -111,7 +117,7 @@ class Trimmed(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A change of a key, by user `uid` on `node`.
+    """A change of a key, by user `uid` on `node`, or by the remote `client`.
 
     `value` None and `version` 0: it was deleted. If `lease` is not 0 then, that lease has ended."""
 
@@ -124,6 +130,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     uid: int
     node: str
     time_ms: int
+    client: str = ""
 
 
 class Events(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -194,6 +201,7 @@ class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
     uid: int
     process: bytes
     closed: str
+    client: str = ""
 
 
 class Claims(msgspec.Struct, frozen=True, array_like=True, tag=9):
@@ -203,18 +211,34 @@ class Claims(msgspec.Struct, frozen=True, array_like=True, tag=9):
     applied_index: int
 
 
-class Turned(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """`token` is the revision that created the key of the lease, or 0: it has none for this lock.
-    It has the lock when `before` others have left. `holders`: how many may have it at a time. If
-    somebody before it wants another number, it is that one."""
+class Queued(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Of each claim, the oldest first: the revision that created its key, its lease, and how many
+    holders it allows."""
 
-    token: int
-    before: int
-    holders: int
+    claims: tuple[tuple[int, int, int], ...]
     applied_index: int
 
 
-Answer = Items | Pages | Trimmed | Events | Extent | Followed | Keys | LeasesFound | Claims | Turned
+class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
+    """Without a code of raftd.errors, the command may be done."""
+
+    code: str = ""
+    reason: str = ""
+
+
+Answer = (
+    Items
+    | Pages
+    | Trimmed
+    | Events
+    | Extent
+    | Followed
+    | Keys
+    | LeasesFound
+    | Claims
+    | Queued
+    | Vetted
+)
 
 encode = msgspec.msgpack.encode
 decode_query = msgspec.msgpack.Decoder(Query).decode

@@ -13,6 +13,8 @@
 * `leases` has each lease that exists. A key never has another one: when a lease ends, its keys are
   deleted. It has at most `keys` of them: puts add to that number, deletions leave it as it is.
 
+writers.py explains the columns `uid` and `node`.
+
 To trim the history up to a revision means: of the events up to it, keep what is still the newest
 version of a key at that revision. The others are the `previous` of an event up to that revision,
 and the deletions. So it takes one look at the events since the last time.
@@ -26,6 +28,8 @@ from raftd.state_machine import features
 
 _POSITION_BITS = 16
 _POSITIONS = (1 << _POSITION_BITS) - 1
+MAX_REVISION = (1 << 63 - _POSITION_BITS) - 1
+"""The ids of later events would be too large for SQLite."""
 REVISION = f"events.id >> {_POSITION_BITS}"
 """What `revision_of` returns, in SQL."""
 
@@ -69,7 +73,7 @@ def event_id(revision: int, position: int) -> int:
 
 def last_event_id(revision: int) -> int:
     """No event of the revision has a larger one."""
-    return (revision << _POSITION_BITS) + _POSITIONS
+    return (min(revision, MAX_REVISION) << _POSITION_BITS) + _POSITIONS
 
 
 def revision_of(event: int) -> int:

@@ -8,17 +8,35 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import ClassVar, assert_never, get_args
 
+import msgspec
+
 from raftd.state_machine.features import unknown_command
-from raftd.state_machine.kv import describe, leases, locks, reading, schema, transactions
+from raftd.state_machine.kv import (
+    describe,
+    guards,
+    history,
+    leases,
+    locks,
+    reading,
+    schema,
+    transactions,
+    writers,
+)
 from raftd.state_machine.kv.changes import Changes, TooMuch
 from raftd.state_machine.kv.commands import (
     Changed,
     Command,
+    Declined,
     Delete,
+    ForClient,
     Get,
     Invalid,
+    LeaseCommand,
+    LeaseGrant,
+    OnBehalf,
     Operation,
     Put,
     Range,
@@ -37,12 +55,13 @@ from raftd.state_machine.kv.queries import (
     Locks,
     Past,
     Query,
+    Queue,
     Span,
     Touched,
-    Turn,
+    Vet,
     decode_query,
 )
-from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES
+from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_LOCK_KEYS
 from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
@@ -84,7 +103,7 @@ class KeyValueTables:
     def describe(self, body: bytes) -> str:
         return describe.describe(body)
 
-    def _answer(self, cursor: sqlite3.Cursor, wanted: Query, applied_index: int) -> Answer:
+    def _answer(self, cursor: sqlite3.Cursor, wanted: Query, applied_index: int) -> Answer:  # noqa: C901
         answer: Answer
         match wanted:
             case Get():
@@ -94,17 +113,19 @@ class KeyValueTables:
             case Past():
                 answer = reading.past(cursor, wanted, applied_index)
             case History():
-                answer = reading.history(cursor, wanted)
+                answer = history.history(cursor, wanted)
             case Following():
-                answer = reading.following(cursor, wanted, applied_index)
+                answer = history.following(cursor, wanted, applied_index)
             case Touched():
-                answer = reading.touched(cursor, wanted, applied_index)
+                answer = history.touched(cursor, wanted, applied_index)
             case Span():
-                answer = reading.span(cursor, wanted)
+                answer = history.span(cursor, wanted)
             case Leases():
                 answer = leases.find(cursor, wanted, applied_index)
-            case Locks() | Turn():
+            case Locks() | Queue():
                 answer = locks.find(cursor, wanted, applied_index)
+            case Vet():
+                answer = guards.vet(cursor, wanted)
             case _ as never:
                 assert_never(never)
         return answer
@@ -118,20 +139,44 @@ class KeyValueTables:
                 raise unknown_command(entry.index, entry.body) from None
             # Not the error's text, because it depends on the version of msgspec.
             return Invalid("this is not a command of the key-value store")
+        if isinstance(command, OnBehalf):
+            return self._on_behalf(cursor, entry, command)
         try:
-            match command:
-                case Put() if 0 < len(command.key) <= MAX_KEY_BYTES:
-                    done = self._changes.put(cursor, entry, 0, command)
-                case Delete() if 0 < len(command.key) <= MAX_KEY_BYTES:
-                    done = self._changes.delete(cursor, entry, 0, command)
-                case Put() | Delete():
-                    return Invalid(KEY_PROBLEM)
-                case Trim():
-                    done = self._changes.trim(cursor, min(command.revision, entry.index))
-                case Txn():
-                    return transactions.run(cursor, entry, command, self._changes)
-                case _:
-                    return leases.apply(cursor, entry, command)
+            return self._do(cursor, entry, command)
         except TooMuch as error:
             return Refused(str(error))
+
+    def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
+        command, guard = wanted.command, None
+        if not writers.is_administrator(entry.uid, wanted.daemon_uid):
+            guard = partial(guards.check, cursor, wanted.daemon_uid)
+        is_daemons = guard is None and entry.uid != writers.ROOT
+        if wanted.client or (is_daemons and isinstance(command, LeaseGrant)):
+            entry = msgspec.structs.replace(entry, node=writers.stored(entry.node, wanted.client))
+        try:
+            if isinstance(command, Txn):
+                return transactions.run(cursor, entry, command, self._changes, guard, MAX_LOCK_KEYS)
+            if guard is not None:
+                guard(command)
+            return self._do(cursor, entry, command)
+        except TooMuch as error:
+            return Declined(str(error), error.code)
+
+    def _do(
+        self, cursor: sqlite3.Cursor, entry: Committed, command: ForClient | Trim | LeaseCommand
+    ) -> Result:
+        """Raises TooMuch."""
+        match command:
+            case Put() if 0 < len(command.key) <= MAX_KEY_BYTES:
+                done = self._changes.put(cursor, entry, 0, command)
+            case Delete() if 0 < len(command.key) <= MAX_KEY_BYTES:
+                done = self._changes.delete(cursor, entry, 0, command)
+            case Put() | Delete():
+                return Invalid(KEY_PROBLEM)
+            case Trim():
+                done = self._changes.trim(cursor, min(command.revision, entry.index))
+            case Txn():
+                return transactions.run(cursor, entry, command, self._changes)
+            case _:
+                return leases.apply(cursor, entry, command)
         return Changed(entry.index, done)

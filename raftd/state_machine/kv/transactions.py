@@ -6,11 +6,13 @@ If one of them is too much, all are undone.
 
 from __future__ import annotations
 
+import math
 import operator
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, assert_never
 
+from raftd.errors import Code
 from raftd.state_machine.kv import locks
 from raftd.state_machine.kv.changes import Changes, TooMuch
 from raftd.state_machine.kv.commands import (
@@ -27,7 +29,6 @@ from raftd.state_machine.kv.commands import (
     Put,
     Range,
     Read,
-    Refused,
     Sign,
     Txn,
 )
@@ -39,16 +40,18 @@ MAX_KEY_BYTES = 4096
 KEY_PROBLEM = f"a key has 1 to {MAX_KEY_BYTES} bytes"
 MAX_DEPTH = 8
 """Transactions inside transactions."""
+TOO_DEEP = f"at most {MAX_DEPTH} transactions can be inside each other"
+TOO_LONG = f"a transaction has at most {MAX_OPERATIONS} comparisons and operations"
+MAX_LOCK_KEYS = 5 * MAX_CHANGES
+"""Keys under the names of all locks that one transaction compares."""
+Guard = Callable[[Change | Read], None]
 _SIGNS: Mapping[Sign, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
     "!=": operator.ne,
     "<": operator.lt,
     ">": operator.gt,
 }
-_FIND = (
-    "SELECT value, items.version, items.created, items.event, items.lease"
-    " FROM items JOIN events ON events.id = items.event WHERE items.key = ?"
-)
+_FIND = "SELECT version, created, event, lease FROM items WHERE key = ?"
 
 
 def branch(txn: Txn, failed: Callable[[Txn], tuple[int, ...]]) -> Iterator[Change | Read]:
@@ -62,37 +65,46 @@ def branch(txn: Txn, failed: Callable[[Txn], tuple[int, ...]]) -> Iterator[Chang
 
 
 def run(
-    cursor: sqlite3.Cursor, entry: Committed, txn: Txn, changes: Changes
-) -> Decided | Invalid | Refused:
-    """Do `txn`, or nothing."""
+    cursor: sqlite3.Cursor,
+    entry: Committed,
+    txn: Txn,
+    changes: Changes,
+    guard: Guard | None = None,
+    most_lock_keys: float = math.inf,
+) -> Decided | Invalid:
+    """Do `txn`, or nothing. `guard` sees each operation before it is done. Raises TooMuch."""
     if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     failed: list[tuple[int, ...]] = []
+    holders = locks.Holders(cursor, most_lock_keys)
 
     def compare(each: Txn) -> tuple[int, ...]:
-        false = (n for n, compare in enumerate(each.compare) if not _is_true(cursor, compare))
+        false = (
+            n for n, compare in enumerate(each.compare) if not _is_true(cursor, compare, holders)
+        )
         failed.append(tuple(false))
         return failed[-1]
 
-    try:
-        operations = list(branch(txn, compare))
-        if _changes_twice(operations):
-            return Invalid("a transaction changes a key only once")
-        if len(operations) == 1 and not isinstance(operations[0], DeletePrefix):
-            counts = _do_all(cursor, entry, operations, changes)
-        else:
-            counts = _all_or_nothing(cursor, entry, operations, changes)
-    except TooMuch as error:
-        return Refused(str(error))
+    operations = list(branch(txn, compare))
+    if _changes_twice(operations):
+        return Invalid("a transaction changes a key only once")
+    if len(operations) == 1 and not isinstance(operations[0], DeletePrefix):
+        counts = _do_all(cursor, entry, operations, changes, guard)
+    else:
+        counts = _all_or_nothing(cursor, entry, operations, changes, guard)
     return Decided(entry.index, tuple(failed), counts)
 
 
 def _all_or_nothing(
-    cursor: sqlite3.Cursor, entry: Committed, operations: list[Change | Read], changes: Changes
+    cursor: sqlite3.Cursor,
+    entry: Committed,
+    operations: list[Change | Read],
+    changes: Changes,
+    guard: Guard | None,
 ) -> tuple[int, ...]:
     cursor.execute("SAVEPOINT txn")
     try:
-        counts = _do_all(cursor, entry, operations, changes)
+        counts = _do_all(cursor, entry, operations, changes, guard)
     except TooMuch:
         cursor.execute("ROLLBACK TO txn")
         raise
@@ -103,13 +115,19 @@ def _all_or_nothing(
 
 
 def _do_all(
-    cursor: sqlite3.Cursor, entry: Committed, operations: list[Change | Read], changes: Changes
+    cursor: sqlite3.Cursor,
+    entry: Committed,
+    operations: list[Change | Read],
+    changes: Changes,
+    guard: Guard | None,
 ) -> tuple[int, ...]:
     """Returns how many keys each operation has changed."""
     counts = []
     done = found = size = 0
     for each in operations:
         count = 0
+        if guard is not None:
+            guard(each)
         match each:
             case Put():
                 changes.put(cursor, entry, done, each)
@@ -122,16 +140,18 @@ def _do_all(
                 count = changes.delete_prefix(cursor, entry, done, each.prefix, limit)
                 if count > most:
                     raise TooMuch(
+                        Code.TOO_MANY_KEYS,
                         f"a transaction changes at most {MAX_CHANGES} keys, and there are more with"
-                        " this prefix: remove them in parts (limit)"
+                        " this prefix: remove them in parts (limit)",
                     )
             case Get() | Range():
                 items, more = measure(cursor, each)
                 found, size = found + items, size + more
                 if found > 1 and size > MAX_ANSWER_BYTES:
                     raise TooMuch(
+                        Code.READS_TOO_MUCH,
                         f"what this transaction reads has more than {MAX_ANSWER_BYTES} bytes:"
-                        " read less at a time, or without a transaction"
+                        " read less at a time, or without a transaction",
                     )
             case _ as never:
                 assert_never(never)
@@ -156,9 +176,9 @@ def problem_with(txn: Txn) -> str | None:
                     return problem
         level = inner
     if depth > MAX_DEPTH:
-        return f"at most {MAX_DEPTH} transactions can be inside each other"
+        return TOO_DEEP
     if count > MAX_OPERATIONS:
-        return f"a transaction has at most {MAX_OPERATIONS} comparisons and operations"
+        return TOO_LONG
     return None
 
 
@@ -182,19 +202,20 @@ def _changes_twice(operations: list[Change | Read]) -> bool:
     )
 
 
-def _is_true(cursor: sqlite3.Cursor, compare: Compare) -> bool:
+def _is_true(cursor: sqlite3.Cursor, compare: Compare, holders: locks.Holders) -> bool:
     found: object
     if compare.subject == "held":
         assert isinstance(compare.operand, int)  # as `problem_with` has checked
-        found = locks.holder(cursor, compare.key, compare.operand)
+        found = holders.token(compare.key, compare.operand)
     else:
         row = cursor.execute(_FIND, (compare.key,)).fetchone()
         if row is None and compare.subject == "value":
             return False
-        value, version, created, event, lease = row or (b"", 0, 0, 0, 0)
+        version, created, event, lease = row or (0, 0, 0, 0)
         match compare.subject:
             case "value":
-                found = value
+                assert isinstance(compare.operand, bytes)
+                found = _beginning(cursor, event, len(compare.operand) + 1)
             case "version":
                 found = version
             case "created":
@@ -206,3 +227,9 @@ def _is_true(cursor: sqlite3.Cursor, compare: Compare) -> bool:
             case _ as never:
                 assert_never(never)
     return _SIGNS[compare.sign](found, compare.operand)
+
+
+def _beginning(cursor: sqlite3.Cursor, event: int, size: int) -> bytes:
+    """Enough of a value to compare it with one that is shorter than `size`."""
+    statement = "SELECT substr(value, 1, ?) FROM events WHERE id = ?"
+    return cursor.execute(statement, (size, event)).fetchone()[0] or b""

@@ -42,10 +42,10 @@ class Send(Protocol):
     """Sends one of many replies, and waits until the client has room for it."""
 
     async def __call__(
-        self, reply: Reply, *, patience: float | None = None, files: Sequence[int] = ()
+        self, reply: Reply | bytes, *, patience: float | None = None, files: Sequence[int] = ()
     ) -> None:
         """A client that reads nothing for `patience` seconds is disconnected; None: the usual
-        time. `files` are descriptors that it gets, too."""
+        time. `files` are descriptors that it gets, too. Bytes are an encoded reply."""
         ...
 
 
@@ -58,7 +58,7 @@ class Call(msgspec.Struct, frozen=True):
 
     caller: Caller
     send: Send | None = None
-    send_now: Callable[[bytes], bool] | None = None
+    send_now: Callable[[list[bytes]], bool] | None = None
     has_left: Callable[[], bool] = bool
 
 

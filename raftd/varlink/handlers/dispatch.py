@@ -26,6 +26,7 @@ from raftd.varlink.handlers.leases import Leases
 from raftd.varlink.handlers.node import NodeCalls
 from raftd.varlink.handlers.service import Service
 from raftd.varlink.handlers.snapshots import Snapshots
+from raftd.varlink.handlers.txn import check_length
 from raftd.varlink.message import MALFORMED, Malformed
 from raftd.varlink.protocol import CallError
 
@@ -59,6 +60,7 @@ class Method:
         self.handler = handler
         self.needs_task = inspect.iscoroutinefunction(handler)
         self._interface = interface
+        self._is_transaction = self.name == f"{protocol.KV}.Txn"
         self._types = dict(method.parameter_types)
         fields = msgspec.structs.fields(method.parameters)
         self._required = [field.name for field in fields if field.required]
@@ -85,6 +87,8 @@ class Method:
 
         Raises CallError (InvalidParameter), Malformed.
         """
+        if self._is_transaction:
+            check_length(parameters)
         try:
             return msgspec.structs.astuple(self._decode(parameters))
         except MALFORMED:

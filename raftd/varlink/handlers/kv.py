@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from functools import partial
 
 import msgspec
 
 from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
+from raftd.api.revisions import Change
 from raftd.api.store import Store
-from raftd.api.watches import Change, Watches
+from raftd.api.watches import Watches
 from raftd.state_machine.kv.commands import MAX_RANGE, Changed, DeletePrefix, Txn
 from raftd.state_machine.kv.outcome import Outcome
 from raftd.state_machine.kv.queries import Event, Events, Item, Items
@@ -145,16 +145,11 @@ class KV:
             prefix=prefix is True,
             after=after,
             caller=call.caller,
-            encode=encode_changes,
+            encode=_encode_change,
             send_now=call.send_now,
         ) as watch:
             while True:
-                await call.send(_change(await watch.next()))
-
-
-def encode_changes(changes: Iterable[Change]) -> bytes:
-    """Return the replies of Watch for these revisions."""
-    return b"".join(message.encode_part(_change(each)) for each in changes)
+                await call.send(await watch.next())
 
 
 def _changed(changed: Changed) -> Reply:
@@ -189,9 +184,14 @@ def _happened(found: Events) -> Reply:
     return {"events": events, "more": found.more, "trimmed": found.trimmed}
 
 
-def _change(change: Change) -> Reply:
-    return {"revision": change.revision, "events": [_event(each) for each in change.events]}
+def _encode_change(change: Change) -> bytes:
+    events = [_event(each) for each in change.events]
+    return message.encode_part({"revision": change.revision, "events": events})
 
 
 def _event(event: Event) -> Reply:
-    return {**msgspec.structs.asdict(event), "lease": event.lease or None}
+    fields = msgspec.structs.asdict(event)
+    fields["lease"] = event.lease or None
+    if not event.client:
+        del fields["client"]
+    return fields

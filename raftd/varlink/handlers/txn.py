@@ -9,12 +9,15 @@ from typing import Annotated
 
 import msgspec
 
+from raftd.errors import Invalid
 from raftd.state_machine.kv import commands
-from raftd.state_machine.kv.commands import MAX_RANGE, Sign, Subject, Txn
+from raftd.state_machine.kv.commands import MAX_OPERATIONS, MAX_RANGE, Sign, Subject, Txn
 from raftd.state_machine.kv.outcome import Done, Outcome
 from raftd.state_machine.kv.queries import Item
+from raftd.state_machine.kv.transactions import MAX_DEPTH, TOO_DEEP, TOO_LONG
 from raftd.varlink.handlers.call import Reply, invalid
 from raftd.varlink.idl import INT
+from raftd.varlink.protocol import KV, CallError
 
 Positive = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
 
@@ -57,13 +60,22 @@ class Inner(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     otherwise: list[Operation] | None = None
 
 
+def check_length(parameters: msgspec.Raw) -> None:
+    """Raises CallError, before a million operations are decoded. No string in a transaction has a
+    brace, and each of its parts has one, or two if it is nested."""
+    if bytes(parameters).count(b"{") > 2 * MAX_OPERATIONS + 1:
+        raise CallError(f"{KV}.Invalid", {"reason": TOO_LONG})
+
+
 def to_txn(
     compare: list[Compare] | None,
     then: list[Operation] | None,
     otherwise: list[Operation] | None,
     where: str = "",
 ) -> Txn:
-    """Raises CallError, which names the wrong part, as in "then[2].txn.compare[0]"."""
+    """Raises Invalid, or CallError, which names the wrong part, as in "then[2].txn.compare[0]"."""
+    if where.count(".txn.") >= MAX_DEPTH:
+        raise Invalid(TOO_DEEP)
     return Txn(
         tuple(_compare(each, f"{where}compare[{n}]") for n, each in enumerate(compare or ())),
         tuple(_operation(each, f"{where}then[{n}]") for n, each in enumerate(then or ())),

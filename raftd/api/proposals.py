@@ -1,0 +1,113 @@
+"""Brings a caller's command into the log, if it is valid and permitted: `Proposals.propose`.
+
+From feature level 2 on, a command goes there inside `OnBehalf` if that can make a difference.
+Before, a linearizable query asks the guards first, and the user's later commands wait behind it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from raftd import errors
+from raftd.api.access import DAEMON, Caller, check_command
+from raftd.api.validation import validate
+from raftd.errors import Code
+from raftd.node.node import Node
+from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
+from raftd.state_machine.kv import guards, queries
+from raftd.state_machine.kv.commands import (
+    BaseCommand,
+    ForClient,
+    LeaseGrant,
+    OnBehalf,
+    Put,
+    Txn,
+    encode,
+)
+
+_PASSED = encode(queries.Vetted())
+
+
+def refusal(code: str, reason: str) -> errors.CallFailed:
+    """The exception for what the state machine has refused."""
+    if code == Code.NOT_PERMITTED:
+        return errors.NotPermitted(reason)
+    return errors.Refused(reason, code=code)
+
+
+class Proposals:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._vetted: dict[Caller, deque[tuple[Promise[bytes], Callable[[], None]]]] = {}
+        """Commands that wait for the guards: their answer, and how to go on."""
+
+    def propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Promise[bytes]:
+        """Returns the state machine's result."""
+        is_guarded = False
+        try:
+            validate(command)
+            if not caller.is_administrator:
+                check_command(caller, command)
+                is_guarded = guards.concern(command)
+        except errors.CallFailed as error:
+            return Promise.failed(error)
+        must_ask = is_guarded and not (caller.client or self._has_level)
+        if must_ask or (self._vetted and caller in self._vetted):
+            return self._vet(command, caller, timeout, is_guarded)
+        return self._send(command, caller, timeout, is_guarded)
+
+    @property
+    def _has_level(self) -> bool:
+        return self._node.feature_level >= OnBehalf.feature_level
+
+    def _send(
+        self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
+    ) -> Promise[bytes]:
+        may_be_refused = (
+            command.lease if isinstance(command, Put) else isinstance(command, Txn | LeaseGrant)
+        )
+        if caller.client or ((is_guarded or may_be_refused) and self._has_level):
+            assert isinstance(command, ForClient)
+            command = OnBehalf(command, DAEMON.uid, caller.client)
+        if command.feature_level:
+            reason = features.refusal(command.feature_level, self._node.feature_level)
+            if reason is not None:
+                return Promise.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
+        return self._node.propose(encode(command), uid=caller.uid, timeout=timeout)
+
+    def _vet(
+        self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
+    ) -> Promise[bytes]:
+        deadline = trio.current_time() + timeout
+        result: Promise[bytes] = Promise()
+        answer = Promise.done(_PASSED)
+        if is_guarded and not self._has_level:
+            assert isinstance(command, ForClient)
+            query = encode(queries.Vet(command, DAEMON.uid))
+            answer = self._node.read(query, stale=False, timeout=timeout, reader=caller.reader)
+
+        def go_on() -> None:
+            if answer.error is not None:
+                result.fail(answer.error)
+            elif (found := queries.decode_answer(answer.result())).code and not self._has_level:
+                result.fail(refusal(found.code, found.reason))
+            elif (left := deadline - trio.current_time()) <= 0:
+                result.fail(errors.Busy("earlier writes were not checked in time"))
+            else:
+                self._send(command, caller, left, is_guarded).when_done(result.follow)
+
+        self._vetted.setdefault(caller, deque()).append((answer, go_on))
+        answer.when_done(partial(self._send_vetted, caller))
+        return result
+
+    def _send_vetted(self, caller: Caller, _: Promise[bytes]) -> None:
+        while (waiting := self._vetted.get(caller)) and waiting[0][0].is_done:
+            go_on = waiting.popleft()[1]
+            if not waiting:
+                del self._vetted[caller]
+            go_on()

@@ -1,0 +1,35 @@
+"""Where a query waits for a thread: its `Reader` names a `Lane`.
+
+Each lane has threads of its own, so no query waits behind one in another lane. Within a lane, users
+take turns, and then the processes of each user.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import NamedTuple
+
+from raftd.scheduler.turns import Owner
+
+
+class Lane(IntEnum):
+    NODE = 0
+    """Keep-alives, expiry, trimming, and the daemon's other own work."""
+    CHANGES = 1
+    """New changes for all watchers, and the queues of locks."""
+    WATCHERS = 2
+    """Watchers that catch up."""
+    CLIENTS = 3
+
+
+THREADS = {Lane.NODE: 1, Lane.CHANGES: 2, Lane.WATCHERS: 1, Lane.CLIENTS: 2}
+"""With two, one slow query delays no other. More would only compete with the event loop."""
+
+
+class Reader(NamedTuple):
+    lane: Lane
+    owner: Owner = Owner(0, 0)
+
+
+NODE = Reader(Lane.NODE)
+CLIENT = Reader(Lane.CLIENTS)

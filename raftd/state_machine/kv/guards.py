@@ -1,0 +1,94 @@
+"""Keeps other users away from administrators' leases and locks: `check`.
+
+They may not put a key with such a lease, change or delete the key of such a lock, or get ahead in
+the queue of any lock. This is decided while a command is applied, so nothing can come between the
+check and the change. Before feature level 2, only the query `Vet` can ask, in advance.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+
+from raftd.errors import Code
+from raftd.state_machine.kv import writers
+from raftd.state_machine.kv.changes import TooMuch, no_lease
+from raftd.state_machine.kv.commands import MAX_CHANGES, BaseCommand, Delete, DeletePrefix, Put, Txn
+from raftd.state_machine.kv.describe import show
+from raftd.state_machine.kv.queries import Vet, Vetted
+from raftd.state_machine.kv.schema import bounds
+
+_MAY_BE_FOR_LOCK = re.compile(rb"/[1-9a-f][0-9a-f]{0,15}\Z").search
+_LOCK_KEYS = """
+SELECT key, uid, node FROM (SELECT key, lease FROM items WHERE {} ORDER BY key LIMIT ?)
+CROSS JOIN leases ON leases.id = lease WHERE lease != 0
+AND substr(key, -length(printf('/%x', lease))) = CAST(printf('/%x', lease) AS BLOB) ORDER BY key
+"""
+_WHOSE = "root or the daemon's own user: use sudo"
+
+
+def concern(command: BaseCommand) -> bool:
+    """Whether `check` could refuse some part of `command`, in any state."""
+    if isinstance(command, Put):
+        return bool(command.lease or _MAY_BE_FOR_LOCK(command.key))
+    if isinstance(command, Delete):
+        return bool(_MAY_BE_FOR_LOCK(command.key))
+    if isinstance(command, Txn):
+        return any(map(concern, (*command.then, *command.otherwise)))
+    return isinstance(command, DeletePrefix)
+
+
+def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> None:
+    """Raises TooMuch if only an administrator may do `operation` now."""
+    if isinstance(operation, Put) and operation.lease:
+        _check_lease(cursor, daemon_uid, operation)
+    if isinstance(operation, DeletePrefix):
+        keys, limits = bounds(operation.prefix)
+        most = MAX_CHANGES if operation.limit is None else min(operation.limit, MAX_CHANGES)
+    elif isinstance(operation, (Put, Delete)) and _MAY_BE_FOR_LOCK(operation.key):
+        keys, limits, most = "key = ?", (operation.key,), 1
+    else:
+        return
+    for key, uid, node in cursor.execute(
+        _LOCK_KEYS.format(keys), (*limits, max(0, most))
+    ).fetchall():
+        if _is_administrators(uid, node, daemon_uid):
+            raise TooMuch(Code.NOT_PERMITTED, f"the key {_shown(key)} is for a lock of {_WHOSE}")
+
+
+def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
+    """Nobody knows yet which branch of a transaction will be done, so both count."""
+    left: list[BaseCommand] = [wanted.command]
+    try:
+        while left:
+            each = left.pop()
+            if isinstance(each, Txn):
+                left += dict.fromkeys((*each.then, *each.otherwise))
+            else:
+                check(cursor, wanted.daemon_uid, each)
+    except TooMuch as error:
+        return Vetted(error.code, str(error))
+    return Vetted()
+
+
+def _check_lease(cursor: sqlite3.Cursor, daemon_uid: int, put: Put) -> None:
+    owner = cursor.execute("SELECT uid, node FROM leases WHERE id = ?", (put.lease,)).fetchone()
+    if owner is None:
+        raise no_lease(put.lease)
+    if _is_administrators(owner[0], owner[1], daemon_uid):
+        raise TooMuch(Code.NOT_PERMITTED, f"lease {put.lease} belongs to {_WHOSE}")
+    if put.key.endswith(b"/%x" % put.lease):
+        # The key would keep the revision that created it, and so come before the lock's holder.
+        statement = "SELECT 1 FROM items WHERE key = ? AND lease != ?"
+        if cursor.execute(statement, (put.key, put.lease)).fetchone():
+            reason = f"the key {_shown(put.key)} exists, so it cannot queue for a lock: delete it"
+            raise TooMuch(Code.NOT_PERMITTED, reason)
+
+
+def _is_administrators(uid: int, node: str, daemon_uid: int) -> bool:
+    return writers.is_administrator(uid, daemon_uid) or writers.parts(node)[2]
+
+
+def _shown(key: bytes) -> str:
+    """Results are hashed, so this must not depend on the version of Unicode that Python knows."""
+    return show(key) if key.isascii() else f"0x{key[:20].hex()}…"

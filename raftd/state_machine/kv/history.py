@@ -1,0 +1,166 @@
+"""Queries about changes: `history` goes back in time, `following`, `touched` and `span` forward.
+
+SQLite does the searching, so Python handles only the rows of the answer.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from typing import Any
+
+from raftd.state_machine.kv import writers
+from raftd.state_machine.kv.changes import trimmed
+from raftd.state_machine.kv.commands import MAX_RANGE
+from raftd.state_machine.kv.queries import (
+    Event,
+    Events,
+    Extent,
+    Followed,
+    Following,
+    History,
+    Keys,
+    Span,
+    Touched,
+    Trimmed,
+)
+from raftd.state_machine.kv.reading import MAX_ANSWER_BYTES
+from raftd.state_machine.kv.schema import MAX_REVISION, bounds, last_event_id, revision_of
+
+MAX_FOLLOWED = 10_000
+"""Events that one answer about new changes looks at."""
+MAX_FOLLOWED_BYTES = 32 << 10
+"""Such an answer waits in memory until the client has taken it, and there may be many clients."""
+EVENT_BYTES = 64
+"""What an event takes besides key and value, about."""
+FIRST_STEPS = 256
+"""Of chains, in the first round of `_earlier`."""
+_SCAN_FACTOR = 8
+"""A scan passes so many events in the time of one step along a chain."""
+
+_EVENTS = "SELECT id, key, value, created, version, lease, uid, node, time_ms FROM events"
+_HEADS = "SELECT event FROM items WHERE {0} UNION ALL SELECT event FROM deletions WHERE {0}"
+# ORDER BY makes the recursion take the newest of all chains next.
+_CHAINS = f"""
+WITH RECURSIVE chain (event) AS (
+  {_HEADS} UNION ALL
+  SELECT previous FROM chain JOIN events ON id = event WHERE previous > 0 ORDER BY 1 DESC LIMIT ?
+) SELECT count(*), group_concat(event) FILTER (WHERE event <= ?) FROM chain
+"""  # noqa: S608
+
+
+def history(cursor: sqlite3.Cursor, wanted: History) -> Events:
+    """An answer ends between two revisions, and not in the middle of one."""
+    limit = min(wanted.limit, MAX_RANGE)
+    events: list[Event] = []
+    total = 0
+    for found in map(_event, _earlier(cursor, wanted)):
+        is_full = len(events) >= limit or total > MAX_ANSWER_BYTES
+        if is_full and events and events[-1].revision != found.revision:
+            return Events(tuple(events), True, trimmed(cursor))
+        total += size_of(found)
+        events.append(found)
+    return Events(tuple(events), False, trimmed(cursor))
+
+
+def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...]]:
+    """The events of these keys before the revision, the newest first.
+
+    Following the keys' chains passes all their newer events. Scanning back from the revision passes
+    the events of other keys. The two take turns with growing effort, so a page costs little more
+    than the cheaper one. An index by key would slow every put.
+    """
+    keys, limits = _keys(wanted)
+    last = last_event_id(MAX_REVISION if wanted.before is None else wanted.before - 1)
+    steps = FIRST_STEPS
+    while last > 0:
+        count_heads = f"SELECT count(*) FROM ({_HEADS.format(keys)} LIMIT ?)"  # noqa: S608
+        if cursor.execute(count_heads, (*limits, *limits, steps)).fetchone()[0] < steps:
+            arguments = (*limits, *limits, steps, last)
+            count, ids = cursor.execute(_CHAINS.format(keys), arguments).fetchone()
+            for event in sorted(map(int, ids.split(",") if ids else ()), reverse=True):
+                yield from cursor.execute(f"{_EVENTS} WHERE id = ?", (event,)).fetchall()
+                last = event - 1
+            if count < steps:
+                return
+        (end,) = cursor.execute(
+            "SELECT id FROM events WHERE id <= ? ORDER BY id DESC LIMIT 1 OFFSET ?",
+            (last, steps * _SCAN_FACTOR),
+        ).fetchone() or (0,)
+        scan = f"{_EVENTS} WHERE id > ? AND id <= ? AND {keys} ORDER BY id DESC"
+        # Not the cursor itself, which `yield from` would close.
+        yield from iter(cursor.execute(scan, (end, last, *limits)).fetchone, None)
+        last, steps = end, steps * 2
+
+
+def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> Followed | Trimmed:
+    """An answer has at most MAX_FOLLOWED_BYTES, or a single revision."""
+    first = trimmed(cursor)
+    if wanted.after < first:
+        return Trimmed(first)
+    last = _reach(cursor, wanted.after, applied_index)
+    keys, limits = _keys(wanted)
+    events: list[Event] = []
+    total = 0
+    statement = f"{_EVENTS} WHERE id > ? AND id <= ? AND {keys} ORDER BY id"
+    rows = cursor.execute(statement, (last_event_id(wanted.after), last_event_id(last), *limits))
+    for found in map(_event, rows):
+        total += size_of(found)
+        if total > MAX_FOLLOWED_BYTES and events and events[0].revision != found.revision:
+            whole = tuple(each for each in events if each.revision < found.revision)
+            return Followed(whole, found.revision - 1)
+        events.append(found)
+    return Followed(tuple(events), last)
+
+
+def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
+    first = trimmed(cursor)
+    if wanted.after < first:
+        return Trimmed(first)
+    last = _reach(cursor, wanted.after, applied_index)
+    ids = last_event_id(wanted.after), last_event_id(last)
+    rows = cursor.execute("SELECT key FROM events WHERE id > ? AND id <= ?", ids)
+    return Keys(frozenset(key for (key,) in rows), last)
+
+
+def _reach(cursor: sqlite3.Cursor, after: int, applied_index: int) -> int:
+    """The last revision that an answer about the changes after this one looks at."""
+    statement = "SELECT id FROM events WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?"
+    row = cursor.execute(statement, (last_event_id(after), MAX_FOLLOWED - 1)).fetchone()
+    return applied_index if row is None else revision_of(row[0])
+
+
+def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
+    last = max(trimmed(cursor), wanted.after)
+    count = size = first_ms = last_ms = 0
+    events = cursor.execute(
+        "SELECT id, length(key) + ifnull(length(value), 0), time_ms FROM events WHERE id > ?"
+        " ORDER BY id",
+        (last_event_id(last),),
+    )
+    for event, event_size, time_ms in events:
+        first_ms = first_ms or time_ms
+        is_long = time_ms - first_ms > wanted.milliseconds
+        is_enough = count >= wanted.count or size >= wanted.bytes or is_long
+        if count and is_enough and revision_of(event) != last:
+            break
+        last, last_ms = revision_of(event), time_ms
+        count += 1
+        size += event_size + EVENT_BYTES
+    return Extent(last, count, size, last_ms)
+
+
+def size_of(event: Event) -> int:
+    return len(event.key) + len(event.value or b"") + EVENT_BYTES
+
+
+def _keys(wanted: History | Following) -> tuple[str, tuple[bytes, ...]]:
+    return bounds(wanted.key) if wanted.prefix else ("key = ?", (wanted.key,))
+
+
+def _event(row: tuple[Any, ...]) -> Event:
+    event, key, value, created, version, lease, uid, writer, time_ms = row
+    node, client, _ = writers.parts(writer)
+    return Event(
+        revision_of(event), key, value, created, version, lease, uid, node, time_ms, client
+    )

@@ -1,0 +1,75 @@
+"""Keeps the event loop from applying entries for too long: `Pace.apply`.
+
+What a command costs depends on the state, so nobody knows it in advance. SQLite is interrupted when
+the time is over, and the transaction is undone. The node then tries fewer entries at a time, and
+leaves a single slow one to a thread. Results do not depend on any of this.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from time import thread_time
+from typing import TypeVar
+
+from raftd.raft.log import Entry
+from raftd.state_machine.replay import apply_entries
+from raftd.state_machine.state_machine import StateMachine
+
+T = TypeVar("T")
+
+LIMIT = 0.04
+"""Seconds of CPU time. To commit or undo the work takes less than that again."""
+_STEPS = 500
+"""Of SQLite, between two looks at the time."""
+_ALL = 1 << 16
+_deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
+
+
+class _TooSlow(Exception):
+    pass
+
+
+class Pace:
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._most = _ALL
+        self.slow_index = 0
+        """This entry alone takes too long."""
+
+    def apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        """Like `apply_entries`, but it applies none if they take too long."""
+        if entries[0].index == self.slow_index:
+            return []
+        entries = entries[: self._most]
+        began = thread_time()
+        token = _deadline.set(began + LIMIT)
+        try:
+            results = apply_entries(self._machine, entries)
+        except _TooSlow:
+            self._most = 1
+            if len(entries) == 1:
+                self.slow_index = entries[0].index
+            return []
+        finally:
+            _deadline.reset(token)
+        if len(entries) == self._most and thread_time() - began < LIMIT / 3:
+            self._most *= 2
+        return results
+
+
+def in_time(connection: sqlite3.Connection, work: Callable[..., T], *args: object) -> T:
+    """Do `work`. Within `Pace.apply`, an exception ends it when the time is over."""
+    deadline = _deadline.get()
+    if deadline is None:
+        return work(*args)
+    connection.set_progress_handler(lambda: thread_time() > deadline, _STEPS)
+    try:
+        return work(*args)
+    except sqlite3.OperationalError as error:
+        if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_INTERRUPT:
+            raise _TooSlow from error
+        raise
+    finally:
+        connection.set_progress_handler(None, 0)
