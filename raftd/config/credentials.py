@@ -104,11 +104,12 @@ def load(files: TlsFiles, name: str) -> Credentials:
 
     Raises CredentialsError, but not for a certificate that has expired or is not valid yet.
     """
-    authority, certificate, key = map(_read, (files.ca_file, files.cert_file, files.key_file))
-    _demand_private(files.key_file)
-    revoked = _read(files.crl_file) if files.crl_file.exists() else None
+    authority, certificate, key = map(read_pem, (files.ca_file, files.cert_file, files.key_file))
+    demand_private(files.key_file)
+    revoked = read_pem(files.crl_file) if files.crl_file.exists() else None
     server, client = (
-        _context(protocol, files) for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
+        context_of(protocol, files)
+        for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
     )
     if revoked is not None:
         for context in (server, client):
@@ -137,7 +138,9 @@ def load(files: TlsFiles, name: str) -> Credentials:
     return msgspec.structs.replace(own, expires=expires)
 
 
-def _read(path: Path) -> str:
+def read_pem(
+    path: Path, remedy: str = "copy it from the host where you ran `raftd certificates`"
+) -> str:
     try:
         if not stat.S_ISREG(path.stat().st_mode):  # opening a FIFO would block
             raise CredentialsError(f"{path}: is not a regular file; give the path of the PEM file")
@@ -147,15 +150,12 @@ def _read(path: Path) -> str:
             f"{path}: this node may not read it; run: chown {_user()} {path}"
         ) from error
     except OSError as error:
-        raise CredentialsError(
-            f"{path}: cannot be read ({error.strerror}); copy it from the host where you ran"
-            " `raftd certificates`"
-        ) from error
+        raise CredentialsError(f"{path}: cannot be read ({error.strerror}); {remedy}") from error
     except UnicodeDecodeError as error:
         raise CredentialsError(f"{path}: is not a PEM file") from error
 
 
-def _demand_private(key: Path) -> None:
+def demand_private(key: Path) -> None:
     """The group root may have access: systemd's LoadCredential= creates such files."""
     found = key.stat()
     if found.st_mode & 0o007 or (found.st_mode & 0o070 and found.st_gid != 0):
@@ -172,7 +172,7 @@ def _user() -> str:
         return str(os.geteuid())
 
 
-def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
+def context_of(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
     try:

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 
 from raftd.journal.events import CRITICAL, PRIORITIES, TRACE, Journal
 
-MODULES = ("raft", "node", "storage", "state", "transport", "varlink", "daemon")
+MODULES = ("raft", "node", "storage", "state", "transport", "varlink", "http", "etcd", "daemon")
 EARLIER_MODULES = {"driver": "node", "kv": "state", "admin": "varlink", "server": "daemon"}
 """Names in configurations of the first release, and what they mean."""
 LEVELS = {

@@ -40,7 +40,9 @@ def test_a_setting_has_a_level_or_modules_or_both() -> None:
     assert levels("info") == {}
     assert levels("raft=debug,storage=info") == {"raft": "debug"}
     assert levels(" raft = debug , storage=WARNING ") == {"raft": "debug", "storage": "warning"}
-    others = dict.fromkeys(["", "storage", "transport", "varlink", "node", "daemon"], "error")
+    others = dict.fromkeys(
+        ["", "storage", "transport", "varlink", "http", "etcd", "node", "daemon"], "error"
+    )
     assert levels("raft=info,error,state=debug") == {**others, "state": "debug"}
 
 

@@ -1,0 +1,284 @@
+"""The socket of one client: `Connection` does TLS, reads in turns, and writes without blocking.
+
+A `Session` (http1.py, http2.py) turns its bytes into exchanges. Nothing is read while requests wait
+for their turn or the socket is full, so a client that sends too much only fills its own buffers.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+import trio
+
+from raftd.http.exchange import EXCHANGE_BYTES, Exchange
+from raftd.http.tls import name_in
+from raftd.scheduler.turns import Owner
+
+if TYPE_CHECKING:
+    from raftd.http.listener import Listener
+
+log = logging.getLogger("raftd.http")
+
+READ_BYTES = 16 << 10
+"""The largest record of TLS: with less, OpenSSL would keep bytes that epoll does not report."""
+WRITE_BYTES = 128 << 10
+UNSENT_BYTES = 16 << 20
+"""No more responses are made for a connection that has so many."""
+_WRITES_PER_TURN = 16
+_CALLS_PER_TURN = 128
+_BYTES_OF_CALL = 256
+"""To parse so many bytes takes at least as long as a call."""
+_CALLS_OF_HANDSHAKE = 32
+_HTTP2 = b"PRI "
+
+
+class Client(msgspec.Struct, frozen=True):
+    """It has connected from the IP address `host` to `local_host`. `certificate` (DER) and the
+    `name` in it are empty if it has shown none."""
+
+    host: str
+    local_host: str
+    is_encrypted: bool
+    name: str = ""
+    certificate: bytes = b""
+
+
+class Session(Protocol):
+    @property
+    def is_busy(self) -> bool: ...
+
+    @property
+    def is_over(self) -> bool:
+        """The connection can be closed when all output is sent."""
+
+    @property
+    def wants_input(self) -> bool: ...
+
+    def receive(self, data: bytes) -> None: ...
+
+    def take_output(self) -> bytes:
+        """About WRITE_BYTES at most."""
+
+    def check(self, now: float) -> None:
+        """Enforce the time limits."""
+
+    def stop(self) -> None:
+        """Accept no more requests."""
+
+    def close(self) -> None: ...
+
+
+class Connection:
+    def __init__(self, listener: Listener, sock: socket.socket, client: Client) -> None:
+        self.client = client
+        self.owner = Owner("", hash(client.host))
+        self.scheduler = listener.scheduler
+        self.limits = listener.budget.limits
+        self.poller = listener.budget.poller
+        self.news: dict[Exchange, None] = {}
+        """Exchanges with input that their handlers have not seen."""
+        self.cramped: dict[Exchange, list[Callable[[], None]]] = {}
+        """Who waits for room in which response."""
+        self.unsent = 0
+        self._listener = listener
+        self._memory = listener.budget.memory
+        self._socket = sock
+        self._held = 0
+        self._session: Session | None = None
+        self._first_bytes = b""
+        self._output = memoryview(b"")
+        self._opened = self.scheduler.now
+        self._blocked_since: float | None = None
+        self._shakes_hands = client.is_encrypted
+        self._is_watched = False
+        self._is_closed = False
+
+    @property
+    def is_busy(self) -> bool:
+        return self._session is not None and self._session.is_busy
+
+    # ---- memory
+
+    def take(self, size: int) -> bool:
+        if not self._memory.take(size, self._held):
+            return False
+        self._held += size
+        return True
+
+    def queue(self, size: int) -> bool:
+        """Count unsent bytes. A few always fit, so that a write or an error gets its answer."""
+        if size <= EXCHANGE_BYTES:
+            self._memory.free -= size
+            self._held += size
+        elif not self.take(size):
+            return False
+        self.unsent += size
+        return True
+
+    @property
+    def has_room(self) -> bool:
+        return self.unsent < UNSENT_BYTES and not self._memory.is_short
+
+    @property
+    def patience(self) -> float:
+        """Seconds for which the client may leave a response unread."""
+        return self.limits.stream_write_timeout if self.has_room else self.limits.write_timeout
+
+    # ---- reading
+
+    def resume(self) -> None:
+        """Wait for a turn or for input, as far as there is room for it."""
+        if self.news:
+            self.poller.wait_turn(self)
+        elif not self._may_read:
+            self.pause()
+        elif not self._is_watched:
+            self._is_watched = True
+            self.poller.watch(self._socket, self)
+
+    def pause(self) -> None:
+        if self._is_watched:
+            self._is_watched = False
+            self.poller.unwatch(self._socket)
+
+    @property
+    def _may_read(self) -> bool:
+        if self._is_closed or self._blocked_since is not None:
+            return False
+        return self._session is None or self._session.wants_input
+
+    def take_turn(self) -> int:
+        cost = 0
+        try:
+            if not self.news and self._may_read:
+                cost = self._shake_hands() if self._shakes_hands else self._read()
+            batch = list(islice(self.news, _CALLS_PER_TURN))
+            for exchange in batch:
+                self.news.pop(exchange, None)
+                exchange.tell(self._listener.handler)
+            cost = max(cost, len(batch))
+        except (BlockingIOError, ssl.SSLWantReadError):
+            pass
+        except Exception as error:
+            self._fail(error)
+        self.resume()
+        return cost
+
+    def _shake_hands(self) -> int:
+        assert isinstance(self._socket, ssl.SSLSocket)
+        try:
+            self._socket.do_handshake()
+        except ssl.SSLWantReadError:
+            pass
+        except OSError as error:
+            self._listener.refused(self.client, error)
+            self.close()
+        else:
+            self._shakes_hands = False
+            if certificate := self._socket.getpeercert(binary_form=True):
+                name = name_in(self._socket.getpeercert() or {})
+                self.client = msgspec.structs.replace(
+                    self.client, name=name, certificate=certificate
+                )
+        return _CALLS_OF_HANDSHAKE
+
+    def _read(self) -> int:
+        data = self._socket.recv(READ_BYTES)
+        if not data:
+            self.close()
+            return 0
+        if self._session is None:
+            data = self._first_bytes + data
+            if _HTTP2.startswith(data):
+                self._first_bytes = data
+                return 0
+            self._session = self._listener.establish(self, http2=data.startswith(_HTTP2))
+        self._session.receive(data)
+        return len(data) // _BYTES_OF_CALL
+
+    # ---- writing
+
+    def flush_soon(self) -> None:
+        self.scheduler.soon(self._flush)
+
+    def _flush(self) -> None:
+        if self._session is None or self._blocked_since is not None:
+            return
+        try:
+            self._write(self._session)
+        except (BlockingIOError, ssl.SSLWantWriteError):
+            self._blocked_since = self.scheduler.now
+            self.scheduler.in_task(self._flush_when_writable)
+        except Exception as error:
+            self._fail(error)
+        if self.cramped:
+            for exchange in [each for each in self.cramped if each.has_room]:
+                for resume in self.cramped.pop(exchange, ()):
+                    resume()
+        self.resume()
+
+    def _write(self, session: Session) -> None:
+        for _ in range(_WRITES_PER_TURN):
+            self._output = self._output or memoryview(session.take_output())
+            if not self._output:
+                if session.is_over:
+                    self.close()
+                return
+            self._output = self._output[self._socket.send(self._output) :]
+        self.scheduler.next(self.flush_soon)
+
+    async def _flush_when_writable(self) -> None:
+        if not self._is_closed:
+            with suppress(trio.ClosedResourceError):
+                await trio.lowlevel.wait_writable(self._socket)
+        self._blocked_since = None
+        self.flush_soon()
+
+    # ---- the end
+
+    def check(self, now: float) -> bool:
+        if self._session is None:
+            if now - self._opened > self.limits.message_timeout:
+                self.close()
+        elif self._blocked_since is not None and now - self._blocked_since > self.patience:
+            self.close()
+        else:
+            self._session.check(now)
+            if self.news or self.cramped:
+                self.flush_soon()
+        return not self._is_closed
+
+    def stop(self) -> None:
+        """Close after the requests that are under way."""
+        if self._session is None:
+            self.close()
+        else:
+            self._session.stop()
+            self.flush_soon()
+
+    def _fail(self, error: Exception) -> None:
+        if not isinstance(error, OSError):
+            log.error("the connection of %s ended unexpectedly", self.client.host, exc_info=error)
+        self.close()
+
+    def close(self) -> None:
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self.pause()
+        trio.lowlevel.notify_closing(self._socket)
+        with self._socket, suppress(OSError):
+            # Unread input makes the kernel reset the connection, and the client lose the error.
+            socket.socket.recv(self._socket, WRITE_BYTES)
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
+        self.news.clear()
+        self._listener.forget(self)

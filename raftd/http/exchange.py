@@ -1,0 +1,210 @@
+"""One request and its response, in any version of HTTP: `Exchange`.
+
+A listener calls its handler with each exchange when the headers have arrived. The body may come
+later. The handler must not block; it answers, at once or later, with `respond`, or with `begin`,
+`send` and `end`. These do nothing after the response has ended or the client has gone.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from raftd.api.limits import LITTLE
+
+if TYPE_CHECKING:
+    from raftd.http.connection import Connection
+
+Headers = tuple[tuple[bytes, bytes], ...]
+"""Names are in lower case."""
+TEXT: Headers = ((b"content-type", b"text/plain; charset=utf-8"),)
+MAX_HEADER_BYTES = 16 << 10
+EXCHANGE_BYTES = 8 << 10
+"""What an exchange counts for in the budget, besides its headers and bodies."""
+ROOM_BYTES = 256 << 10
+"""A response with so many unsent bytes has no room for more."""
+NO_MEMORY = "the memory for the clients of this port is used up; try again later"
+
+
+class Exchange(ABC):
+    """It is a `Recipient` (raftd.scheduler.promise). `held` bytes were taken for it."""
+
+    is_complete = False
+    """The whole request has arrived."""
+    has_begun = False
+    is_gone = False
+    """The response has ended, or the client no longer wants it."""
+    problem: tuple[int, str] | None = None
+    """Why the rest of the body is discarded: the status and the text to answer with."""
+    waiting_since: float | None = None
+    unsent = 0
+    on_input: Callable[[], object] | None = None
+    """Is called when `body`, `is_complete` or `problem` have changed."""
+    on_close: Callable[[], object] | None = None
+    _is_handled = False
+    _users = 1
+
+    def __init__(
+        self,
+        connection: Connection,
+        method: bytes,
+        path: bytes,
+        headers: dict[bytes, bytes],
+        held: int,
+    ) -> None:
+        self.connection = connection
+        self.method = method
+        self.path = path
+        self.headers = headers
+        self.body = bytearray()
+        """What has arrived and was not consumed."""
+        self._held = held
+
+    # ---- the request
+
+    def expect_more(self) -> None:
+        """A message is incomplete. It becomes a `problem` if the rest takes too long."""
+        if self.waiting_since is None:
+            self.waiting_since = self.connection.scheduler.now
+
+    def consume(self, size: int) -> None:
+        """Remove a message from the beginning of `body`."""
+        del self.body[:size]
+        self.waiting_since = None
+        self.hold(-size)
+
+    def hold(self, size: int) -> bool:
+        """Count bytes against the budget until the exchange is over, or give some back. Returns
+        False if there are too few."""
+        if not (self._users and self.connection.take(size)):
+            return False
+        self._held += size
+        return True
+
+    def retain(self) -> None:
+        """Work begins that goes on if the client leaves. The exchange counts against the budget
+        until `release`, so a client that resets its requests gains nothing."""
+        self._users += 1
+
+    def release(self) -> None:
+        self._users -= 1
+        if not self._users:
+            self.connection.take(-self._held)
+
+    # ---- the response
+
+    def respond(self, status: int, headers: Headers, body: bytes, trailers: Headers = ()) -> bool:
+        """Returns False, and sends nothing, if the budget has no room for `body`."""
+        if not self.is_gone:
+            if not self.reserve(len(body)):
+                return False
+            self.has_begun = self.is_gone = True
+            self._respond(status, headers, body, trailers)
+        return True
+
+    def refuse(self, status: int, text: str) -> None:
+        self.respond(status, TEXT, f"{text}\n".encode())
+
+    def begin(self, status: int, headers: Headers) -> None:
+        if not self.is_gone:
+            self.has_begun = True
+            self._begin(status, headers)
+
+    def send(self, data: bytes) -> bool:
+        """Returns False like `respond`. The sender waits for room before it sends more."""
+        if not self.is_gone:
+            if not self.reserve(len(data)):
+                return False
+            self._send(data)
+        return True
+
+    def end(self, trailers: Headers = ()) -> None:
+        """Only HTTP/2 sends trailers."""
+        if not self.is_gone:
+            self.is_gone = True
+            self._end(trailers)
+
+    @property
+    def has_room(self) -> bool:
+        if self.is_gone or self.unsent >= ROOM_BYTES:
+            return False
+        return self.connection.unsent < LITTLE or self.connection.has_room
+
+    def when_room(self, resume: Callable[[], None]) -> None:
+        if self.is_gone:
+            resume()
+        else:
+            self.connection.cramped.setdefault(self, []).append(resume)
+
+    def reserve(self, size: int) -> bool:
+        """Count bytes as unsent. Who does that for a response that is still being made, calls
+        `unreserve` before `respond`."""
+        if self.is_gone or not self.connection.queue(size):
+            return False
+        self.unsent += size
+        return True
+
+    def unreserve(self) -> None:
+        self.sent(self.unsent)
+
+    @abstractmethod
+    def _respond(self, status: int, headers: Headers, body: bytes, trailers: Headers) -> None: ...
+
+    @abstractmethod
+    def _begin(self, status: int, headers: Headers) -> None: ...
+
+    @abstractmethod
+    def _send(self, data: bytes) -> None: ...
+
+    @abstractmethod
+    def _end(self, trailers: Headers) -> None: ...
+
+    # ---- for the connection
+
+    def received(self, data: bytes) -> None:
+        if self.is_gone or self.problem:
+            return
+        limit = self.connection.limits.message_bytes
+        if len(self.body) + len(data) > limit:
+            self._give_up(413, f"the request has more than {limit} bytes")
+        elif self.hold(len(data)):
+            self.body += data
+            self.connection.news[self] = None
+        else:
+            self._give_up(503, NO_MEMORY)
+
+    def sent(self, size: int) -> None:
+        self.unsent -= size
+        self.connection.queue(-size)
+
+    def tell(self, handler: Callable[[Exchange], object]) -> None:
+        """Pass on what has arrived."""
+        if self.is_gone:
+            return
+        if not self._is_handled:
+            self._is_handled = True
+            handler(self)
+        elif self.on_input is not None:
+            self.on_input()
+
+    def check(self, now: float) -> None:
+        limit = self.connection.limits.message_timeout
+        if self.waiting_since is not None and now - self.waiting_since > limit:
+            self._give_up(408, f"the request was not complete after {limit:g} s")
+
+    def _give_up(self, status: int, text: str) -> None:
+        self.problem = status, text
+        self.consume(len(self.body))
+        self.connection.news[self] = None
+
+    def close(self) -> None:
+        self.is_gone = True
+        if self.unsent:
+            self.unreserve()
+        on_close, self.on_close, self.on_input = self.on_close, None, None
+        if on_close is not None:
+            on_close()
+        for resume in self.connection.cramped.pop(self, ()):
+            resume()
+        self.release()

@@ -1,0 +1,173 @@
+"""`Listener`: serves HTTP on some addresses, with one handler and one budget.
+
+    listener = Listener(scheduler, lambda exchange: exchange.respond(200, TEXT, b"ok"), Limits())
+    await nursery.start(listener.serve, [Url("127.0.0.1", 9723)])
+
+At the limit of connections, a new one replaces one that has not yet finished its handshake and
+sent something, so strangers cannot push out clients. After that, raftd.api.budget decides.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import trio
+
+from raftd.api.budget import Budget
+from raftd.api.limits import Limits
+from raftd.http.connection import Client, Connection, Session
+from raftd.http.exchange import Exchange
+from raftd.http.http1 import Http1
+from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.turns import Owner
+from raftd.transport.listening import Listening, bind
+from raftd.wire.address import Address
+
+log = logging.getLogger("raftd.http")
+
+_ACCEPTED_AT_ONCE = 16
+_RETRY_INTERVAL = 0.05
+_WARNING_INTERVAL = 60.0
+_OPTIONS = (
+    (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+    (
+        socket.IPPROTO_TCP,
+        socket.TCP_NOTSENT_LOWAT,
+        128 << 10,
+    ),  # the kernel's memory is bounded, too
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),  # a host that is gone is noticed in two minutes
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 10),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 6),
+)
+
+
+class Listener:
+    """`http2` is raftd.http.http2.Http2, for who needs it: it loads a library."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        handler: Callable[[Exchange], object],
+        limits: Limits,
+        http2: Callable[[Connection], Session] | None = None,
+    ) -> None:
+        self.scheduler = scheduler
+        self.handler = handler
+        self.budget: Budget[Connection] = Budget(scheduler, limits)
+        self._http2 = http2
+        self._context: ssl.SSLContext | None = None
+        self._strangers: dict[Connection, None] = {}
+        self._silent_until: dict[str, float] = {}
+
+    def use(self, context: ssl.SSLContext) -> None:
+        """TLS for new connections to https:// addresses."""
+        context.set_alpn_protocols(["h2", "http/1.1"] if self._http2 else ["http/1.1"])
+        self._context = context
+
+    def disconnect(self, unwanted: Callable[[Client], bool]) -> None:
+        for connection in [each for each in self.budget.connections if unwanted(each.client)]:
+            connection.close()
+
+    async def serve(
+        self,
+        addresses: Sequence[Address],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serve until cancelled; requests under way then get a moment. Raises CannotListen."""
+        try:
+            async with trio.open_nursery() as nursery:
+                for address in addresses:
+                    listening = Listening(self.scheduler, address, partial(self._listen, nursery))
+                    await listening.update()
+                    nursery.start_soon(listening.keep)
+                task_status.started()
+                await trio.sleep_forever()
+        finally:
+            for connection in list(self.budget.connections):
+                connection.stop()
+            with trio.move_on_after(self.budget.limits.grace, shield=True):
+                while self.budget.connections:  # noqa: ASYNC110
+                    await trio.sleep(_RETRY_INTERVAL)
+            self.disconnect(lambda _: True)
+
+    def _listen(self, nursery: trio.Nursery, address: Address) -> tuple[Callable[[], None], int]:
+        sock, port = bind(address)
+        for option in _OPTIONS:
+            sock.setsockopt(*option)  # connections inherit them
+        scope = trio.CancelScope()
+        nursery.start_soon(self._accept, sock, address, scope)
+        return scope.cancel, port
+
+    async def _accept(self, sock: socket.socket, address: Address, scope: trio.CancelScope) -> None:
+        with sock, scope:
+            while True:
+                await trio.lowlevel.wait_readable(sock)
+                try:
+                    for _ in range(_ACCEPTED_AT_ONCE):
+                        accepted, remote = sock.accept()
+                        local = accepted.getsockname()
+                        hosts = [each[0].removeprefix("::ffff:") for each in (remote, local)]
+                        self.add(accepted, Client(hosts[0], hosts[1], address.is_encrypted))
+                except (BlockingIOError, ConnectionError, ssl.SSLError):
+                    pass
+                except OSError as error:  # usually too many open files, which passes
+                    self._warn("%s cannot take new connections now: %s", address, error.strerror)
+                    await trio.sleep(_RETRY_INTERVAL)
+
+    def add(self, sock: socket.socket, client: Client) -> None:
+        sock.setblocking(False)
+        if self.budget.is_full and self._strangers:
+            ((most, _),) = Counter(each.owner for each in self._strangers).most_common(1)
+            self._replace(next(each for each in self._strangers if each.owner == most))
+        if client.is_encrypted:
+            assert self._context is not None
+            sock = self._context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
+        connection = Connection(self, sock, client)
+        self._strangers[connection] = None
+        self.budget.add(connection)
+        self.budget.poller.check_regularly(connection)
+        connection.resume()
+
+    def establish(self, connection: Connection, *, http2: bool) -> Session:
+        """The client is known now, and has sent its first bytes. Raises ConnectionRefusedError."""
+        self.forget(connection)
+        connection.owner = Owner(connection.client.name, connection.owner.pid)
+        if self.budget.is_full:
+            replaced = self.budget.to_replace(connection.owner)
+            self._replace(replaced or connection)
+            if replaced is None:
+                raise ConnectionRefusedError
+        self.budget.add(connection)
+        return self._http2(connection) if http2 and self._http2 else Http1(connection)
+
+    def _replace(self, connection: Connection) -> None:
+        limit, host = self.budget.limits.connections, connection.client.host
+        self._warn("the limit of %d connections is reached: closed one from %s", limit, host)
+        connection.close()
+
+    def forget(self, connection: Connection) -> None:
+        self._strangers.pop(connection, None)
+        self.budget.discard(connection)
+
+    def refused(self, client: Client, error: OSError) -> None:
+        """A handshake has failed. One that was only abandoned is probably a check of the port."""
+        if isinstance(error, ssl.SSLError) and error.errno == ssl.SSL_ERROR_SSL:
+            reason = getattr(error, "verify_message", str(error.reason).lower().replace("_", " "))
+            self._warn("the TLS handshake with the client at %s failed: %s", client.host, reason)
+
+    def _warn(self, sentence: str, *arguments: object) -> None:
+        """Each kind is a warning once a minute: clients that try again must not fill the log."""
+        now = self.scheduler.now
+        if now >= self._silent_until.get(sentence, -math.inf):
+            self._silent_until[sentence] = now + _WARNING_INTERVAL
+            log.warning(sentence, *arguments)
+        else:
+            log.debug(sentence, *arguments)

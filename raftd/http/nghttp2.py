@@ -1,0 +1,137 @@
+"""The part of the system's libnghttp2 that http2.py uses; names are as in nghttp2.h.
+
+Importing this raises ImportError if the library is missing. It uses ctypes, because cffi's
+callbacks fail under systemd's MemoryDenyWriteExecute=yes. No call blocks, so all keep the GIL.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from ctypes import (
+    POINTER,
+    PYFUNCTYPE,
+    Structure,
+    byref,
+    c_char_p,
+    c_int,
+    c_size_t,
+    c_ssize_t,
+    c_uint8,
+    c_uint32,
+    c_uint64,
+    c_void_p,
+    py_object,
+)
+from functools import lru_cache
+from typing import Any
+
+from raftd.http.exchange import Headers
+
+LIBRARY = "libnghttp2.so.14"
+DATA, HEADERS = 0, 1
+FLAG_END_STREAM = 1
+DATA_FLAG_EOF, DATA_FLAG_NO_END_STREAM = 1, 2
+ERR_DEFERRED, ERR_TEMPORAL_CALLBACK_FAILURE = -508, -521
+NO_ERROR, REFUSED_STREAM, ENHANCE_YOUR_CALM = 0, 7, 11
+SETTINGS_MAX_CONCURRENT_STREAMS, SETTINGS_MAX_HEADER_LIST_SIZE = 3, 6
+RESETS_AT_ONCE, RESETS_A_SECOND = 10_000, 1000
+"""The defaults are for browsers. A client of gRPC resets each call that it cancels."""
+
+try:
+    _library = ctypes.PyDLL(LIBRARY)
+except OSError as error:
+    raise ImportError(str(error), name=LIBRARY) from error
+
+
+class FrameHeader(Structure):
+    _fields_ = (("length", c_size_t), ("stream_id", c_int), ("type", c_uint8), ("flags", c_uint8))
+
+
+class _Field(Structure):
+    _fields_ = (
+        ("name", c_char_p),
+        ("value", c_char_p),
+        ("namelen", c_size_t),
+        ("valuelen", c_size_t),
+        ("flags", c_uint8),
+    )
+
+
+def _function(name: str, *arguments: Any, result: Any = c_int) -> Any:
+    """Its first argument, a pointer, is not in `arguments`."""
+    function = getattr(_library, f"nghttp2_{name}")
+    function.argtypes, function.restype = (c_void_p, *arguments), result
+    return function
+
+
+def _callback(*arguments: Any, result: Any = c_int) -> Any:
+    return PYFUNCTYPE(result, c_void_p, *arguments, py_object)
+
+
+session_server_new2 = _function("session_server_new2", c_void_p, py_object, c_void_p)
+session_del = _function("session_del", result=None)
+mem_recv = _function("session_mem_recv", c_char_p, c_size_t, result=c_ssize_t)
+mem_send = _function("session_mem_send", c_void_p, result=c_ssize_t)
+want_read = _function("session_want_read")
+resume_data = _function("session_resume_data", c_int)
+consume_connection = _function("session_consume_connection", c_size_t)
+consume_stream = _function("session_consume_stream", c_int, c_size_t)
+set_local_window_size = _function("session_set_local_window_size", c_uint8, c_int, c_int)
+get_last_proc_stream_id = _function("session_get_last_proc_stream_id")
+terminate_session = _function("session_terminate_session", c_uint32)
+submit_settings = _function("submit_settings", c_uint8, c_char_p, c_size_t)
+submit_response = _function("submit_response", c_int, c_void_p, c_size_t, c_void_p)
+submit_trailer = _function("submit_trailer", c_int, c_void_p, c_size_t)
+submit_rst_stream = _function("submit_rst_stream", c_uint8, c_int, c_uint32)
+submit_goaway = _function("submit_goaway", c_uint8, c_int, c_uint32, c_char_p, c_size_t)
+memmove = PYFUNCTYPE(None, c_void_p, c_char_p, c_size_t)(("memmove", _library))
+
+_CALLBACKS = {
+    "on_begin_headers": _callback(c_void_p),
+    "on_header": _callback(c_void_p, c_char_p, c_size_t, c_char_p, c_size_t, c_uint8),
+    "on_frame_recv": _callback(c_void_p),
+    "on_data_chunk_recv": _callback(c_uint8, c_int, c_void_p, c_size_t),
+    "on_stream_close": _callback(c_int, c_uint32),
+}
+READ = _callback(c_int, c_void_p, c_size_t, POINTER(c_uint32), c_void_p, result=c_ssize_t)
+_kept: list[object] = []
+"""What the library has pointers to."""
+
+
+class DataProvider(Structure):
+    _fields_ = (("source", c_void_p), ("read_callback", READ))
+
+
+def callbacks(**functions: Callable[..., int]) -> c_void_p:
+    made = _new("session_callbacks")
+    for name, function in functions.items():
+        _kept.append(callback := _CALLBACKS[name](function))
+        _function(f"session_callbacks_set_{name}_callback", c_void_p, result=None)(made, callback)
+    return made
+
+
+def options() -> c_void_p:
+    made = _new("option")
+    for name in ("no_auto_window_update", "no_closed_streams"):
+        _function(f"option_set_{name}", c_int, result=None)(made, 1)
+    name = "option_set_stream_reset_rate_limit"
+    if hasattr(_library, f"nghttp2_{name}"):
+        _function(name, c_uint64, c_uint64, result=None)(made, RESETS_AT_ONCE, RESETS_A_SECOND)
+    return made
+
+
+@lru_cache(maxsize=64)
+def fields(headers: Headers, status: int = 0) -> tuple[object, int]:
+    """An array of nghttp2_nv, and its length."""
+    if status:
+        headers = ((b":status", b"%d" % status), *headers)
+    each = [_Field(name, value, len(name), len(value), 0) for name, value in headers]
+    return (_Field * len(each))(*each), len(each)
+
+
+def _new(kind: str) -> c_void_p:
+    made = c_void_p()
+    if _function(f"{kind}_new")(byref(made)):
+        raise MemoryError
+    return made

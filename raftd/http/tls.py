@@ -1,0 +1,18 @@
+"""`name_in`: what a client is called, by its certificate."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftd.config import x509
+
+MAX_NAME = 64  # of a common name: RFC 5280, appendix A
+UNNAMED = "unnamed"
+
+
+def name_in(certificate: Mapping[str, Any]) -> str:
+    """The common name, or else the first alternative name. `certificate` is from getpeercert()."""
+    others = [name for _, name in certificate.get("subjectAltName", ()) if isinstance(name, str)]
+    name = next(iter(x509.common_names(certificate) or others), "")
+    return name if 0 < len(name) <= MAX_NAME and name.isprintable() else UNNAMED
