@@ -23,6 +23,6 @@ MEANINGS: dict[int, str] = {
     ExitStatus.USAGE: "wrong command line",
     ExitStatus.DAMAGED: "data damaged, or of another node, cluster or version of raftd",
     ExitStatus.IO_FAILED: "a file cannot be read or written, or an fsync failed",
-    ExitStatus.TRY_AGAIN: "disk full, or address, socket or data directory in use: try again",
-    ExitStatus.CONFIGURATION: "bad configuration or certificate",
+    ExitStatus.TRY_AGAIN: "try again: disk full, no leader, or address, socket or directory in use",
+    ExitStatus.CONFIGURATION: "bad configuration, certificate or token",
 }

@@ -204,7 +204,7 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
     version. Only the command line may import later, before it starts a daemon."""
     late = re.compile(r"^[ \t]+(?:import|from) (?:raftd|trio|pynng|msgspec)\b.*$", re.MULTILINE)
     for file in (ROOT / "raftd").rglob("*.py"):
-        if file.parent.name != "cli" and file.name != "run.py":
+        if file.parent.name not in {"cli", "setup", "offline"} and file.name != "run.py":
             text, *for_types = file.read_text().split("if TYPE_CHECKING:")
             text += "".join(each.partition("\n\n")[2] for each in for_types)
             assert late.findall(text) == [], file

@@ -14,6 +14,7 @@ from raftctl.options import Command
 
 _EXAMPLES = """
 raftctl init
+raftctl init --tokens node1=host1 node2=host2 node3=host3
 raftctl init --tls node1=192.0.2.1 node2=192.0.2.2 node3=192.0.2.3
 """
 
@@ -28,7 +29,8 @@ def init(arguments: tuple[str, ...]) -> None:
     """Write the configurations of a new cluster.
 
     This runs `raftd init`, which has more options. No daemon needs to run. Run it on each host with
-    the names and addresses of all nodes, or without arguments: then it asks for them.
+    the names and addresses of all nodes, or without arguments: then it asks for them. With
+    --tokens, run it on the first host only, and `raftd join` on the others.
     """
     beside = os.path.dirname(os.path.abspath(sys.argv[0]))  # noqa: PTH100, PTH120 - no pathlib
     raftd = shutil.which("raftd", path=f"{beside}:/usr/sbin:{os.environ.get('PATH', '')}")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftctl import change_view, encoding, status_view, table
+from raftctl.commands import members_keys
 from raftctl.commands.status import fetch
 from raftctl.completion import complete_members
 from raftctl.exit_codes import ExitCode
@@ -30,7 +31,7 @@ _LIST = """
 raftctl members
 raftctl members -o json | jq -r '.members[].address'
 """
-_ADD = f"raftctl members add node4 {_URL} > node4.toml"
+_ADD = f"raftctl members add node4 host4\nraftctl members add node4 {_URL} > node4.toml"
 _REMOVE = "raftctl members remove node3 --dry-run"
 
 
@@ -96,12 +97,14 @@ def _changes(command: F) -> F:
 def add(session: Session, /, name: str, address: str, voter: bool, **options: bool) -> None:
     """Admit a new member at ADDRESS.
 
-    ADDRESS is tls+tcp://HOST:PORT, or tcp://HOST:PORT without encryption: then anyone who can reach
-    the port can change everything.
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT. The command prints a token for
+    `raftd join` on the new host.
+
+    Otherwise it prints the configuration file for the new host, and ADDRESS is tls+tcp://HOST:PORT,
+    or tcp://HOST:PORT without encryption: then anyone who can reach the port can change everything.
 
     The new member is a learner until it has caught up, and then becomes a voter (not with
-    --learner). The command prints the configuration file for the new host. Start raftd there with
-    this file.
+    --learner).
     """
     done = "{name} is admitted; it becomes a voter when it runs and has caught up"
     if not voter:
@@ -138,12 +141,12 @@ def remove(session: Session, /, name: str, **options: bool) -> None:
     """Remove a member, dead or alive. If it leads, it hands over.
 
     Its data directory cannot be used again. To bring the node back, add it again and start it with
-    an empty directory.
+    an empty directory. If the members have their own keys, its host is locked out at once.
     """
     _change(session, "remove", name, "{name} is removed", **options)
 
 
-@members.command(examples=f"raftctl members replace node3 node4 {_URL} > node4.toml")
+@members.command(examples="raftctl members replace node3 node4 host4")
 @click.argument("old", shell_complete=complete_members)
 @click.argument("new")
 @click.argument("address")
@@ -152,12 +155,14 @@ def remove(session: Session, /, name: str, **options: bool) -> None:
 def replace(session: Session, /, old: str, new: str, address: str, **options: bool) -> None:
     """Replace the member OLD by NEW, at ADDRESS.
 
-    ADDRESS is tls+tcp://HOST:PORT, or tcp://HOST:PORT without encryption: then anyone who can reach
-    the port can change everything.
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT. The command prints a token for
+    `raftd join` on the new host.
+
+    Otherwise it prints the configuration file for the new host, and ADDRESS is tls+tcp://HOST:PORT,
+    or tcp://HOST:PORT without encryption: then anyone who can reach the port can change everything.
 
     NEW is a learner until it has caught up. Then it becomes a voter and OLD is removed, in one
-    step. The command prints the configuration file for the new host. Start raftd there with this
-    file.
+    step.
     """
     done = f"{new} is admitted; it replaces {{name}} when it runs and has caught up"
     _change(session, "replace", old, done, new_name=new, address=address, **options)
@@ -200,17 +205,34 @@ def revoke(session: Session, /, file: str) -> None:
         session.printer.lines([f"all nodes reject the revoked certificates in {clean(file)}"])
 
 
-def _change(session: Session, action: str, name: str, done: str, **parameters: Any) -> None:
+members.add_command(members_keys.token)
+members.add_command(members_keys.renew)
+members.add_command(members_keys.own_keys)
+
+
+def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """The method and its parameters. An address without a scheme asks for a token."""
     given = {key: value for key, value in parameters.items() if value not in {None, False}}
+    if action not in {"add", "replace"} or "://" in given["address"]:
+        return "ChangeMembers", {"action": action, "name": name, **given}
+    if action == "replace":
+        given["replaces"], name = name, given.pop("new_name")
+    return "InviteMember", {"name": name, **given}
+
+
+def _change(session: Session, action: str, name: str, done: str, **parameters: Any) -> None:
+    method, given = _request(action, name, parameters)
     answer = session.call(
-        f"{NODE}.ChangeMembers",
-        {"action": action, "name": name, "timeout_ms": session.timeout_ms, **given},
+        f"{NODE}.{method}",
+        {"timeout_ms": session.timeout_ms, **given},
         changes=not parameters["dry_run"],
     )
     change: Change = answer["report"]
     file = change.get("configuration_file")
     if session.json:
-        session.printer.json(dict(change))
+        session.printer.json(
+            {**change, "token": answer["token"]} if "token" in answer else {**change}
+        )
     else:
         if change["already"]:
             session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
@@ -225,6 +247,8 @@ def _change(session: Session, action: str, name: str, done: str, **parameters: A
             say(["nothing was done (--dry-run)"])
         if file:
             printer.text(file)
+        if token := answer.get("token"):
+            members_keys.say_token(session, given["name"], token)
     refused = change.get("refused")
     if refused and change.get("index") is None and not change["already"]:
         insist = "; --force does it anyway" if change["forcible"] else ""

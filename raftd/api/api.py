@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftd.api.cluster import Cluster
+from raftd.api.keys import Keys
 from raftd.api.leases import Leases
 from raftd.api.locks import Locks
 from raftd.api.members import Members
@@ -30,3 +31,4 @@ class Api:
         self.locks = Locks(node, self.store, self.watches)
         self.cluster = Cluster(node, reload)
         self.members = Members(node)
+        self.keys = Keys(node)

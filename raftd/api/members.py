@@ -18,8 +18,9 @@ from raftd.raft.changes import (
     ReplaceMember,
     RevokeCertificates,
     SetAddress,
-    no_member,
 )
+from raftd.raft.key_changes import KeyChange
+from raftd.raft.refusals import no_member
 from raftd.wire.address import Address, all_encrypted
 from raftd.wire.address import parse as parse_address
 
@@ -33,7 +34,7 @@ class Members:
     ) -> tuple[ChangeReport, str | None]:
         """Returns what the change means, and the configuration file of a new member."""
         check(caller, Action.ADMINISTER)
-        assert not isinstance(change, RevokeCertificates)
+        assert not isinstance(change, RevokeCertificates | KeyChange)
         name = change.name
         try:
             change = checked(change)
@@ -70,7 +71,7 @@ class Members:
         without it, and about the certificate of a member that leaves."""
         own = _new_address(change)
         leaves = isinstance(change, RemoveMember | ReplaceMember) and report.refused is None
-        if not leaves and (own is None or own.is_encrypted):
+        if self._node.has_own_keys or (not leaves and (own is None or own.is_encrypted)):
             return []
         addresses = report.addresses
         if not addresses:  # nothing was done

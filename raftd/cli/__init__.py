@@ -18,6 +18,7 @@ from raftd.offline.restore import restore
 from raftd.setup.certificates import certificates
 from raftd.setup.cluster import cluster
 from raftd.setup.init import init
+from raftd.setup.join import join
 
 _EXIT_STATUSES = "\n".join(f"  {status:2}  {meaning}" for status, meaning in MEANINGS.items())
 _EPILOG = f"""\b
@@ -55,8 +56,8 @@ def cli() -> None:
 
     \b
     Try it on one host, as any user:  raftd cluster --data-dir ~/raftd-demo
-    Set up real hosts, as root:       raftd init
-                                      systemctl enable --now raftd@NODE
+    Set up real hosts, as root:       raftd init --tokens   (on the first)
+                                      raftd join            (on the others)
     Use and administer it:            raftctl --help
     """
 
@@ -64,6 +65,7 @@ def cli() -> None:
 cli.add_command(run)
 cli.add_command(cluster)
 cli.add_command(init)
+cli.add_command(join)
 cli.add_command(certificates)
 cli.add_command(check_config)
 cli.add_command(inspect)

@@ -27,7 +27,7 @@ def check_config(file: Path) -> None:
     config = load_or_exit(file)
     for warning in config.warnings:
         say.warning(warning)
-    if config.tls is not None:
+    if config.tls is not None and not config.own_keys:
         try:
             own = credentials.load(config.tls, config.name)
         except CredentialsError as error:
@@ -67,7 +67,9 @@ def _rows(config: Config) -> Iterator[tuple[str, object]]:
         own = " (this node)" if name == config.name else ""
         yield "member", f"{name} at {address or 'no address'}{own}"
     yield "listen", config.listen or "nowhere: no other node can connect"
-    if config.tls is not None:
+    if config.own_keys:
+        yield "own_keys", "true"
+    elif config.tls is not None:
         for key, value in msgspec.structs.asdict(config.tls).items():
             yield f"tls.{key}", value
     yield "data_dir", config.data_dir

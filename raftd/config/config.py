@@ -72,6 +72,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     socket: Path
     socket_group: str | None = None
     allow_plaintext: bool = False
+    own_keys: bool = False
     tls: TlsFiles | None = None
     """for encrypted connections; None if no address needs them"""
     state_trace: Path | None = None
@@ -85,6 +86,11 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
 def load(path: Path) -> Config:
     """Read and check the file at `path`. Raises ConfigError."""
     return _Reading(Path(os.path.abspath(path))).config()  # noqa: PTH100 - links stay
+
+
+def from_settings(path: Path, top: Mapping[str, Any]) -> Config:
+    """Check the settings that a file at `path` is going to have. Raises ConfigError."""
+    return _Reading(path.absolute()).config(dict(top))
 
 
 def cluster_id(config: Config) -> bytes:
@@ -124,8 +130,8 @@ class _Reading:
         self._problems: list[str] = []
         self._warnings: list[str] = []
 
-    def config(self) -> Config:
-        top = self._decode(self._content())
+    def config(self, top: dict[str, Any] | None = None) -> Config:
+        top = top or self._decode(self._content())
         declared, limited = top.pop("members", None), top.pop("limits", {})
         tls = top.pop("tls", None)
         top.setdefault("name", self._source.stem)

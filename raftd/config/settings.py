@@ -195,6 +195,7 @@ SETTINGS: dict[str, Check] = {
     "socket": socket_path,
     "socket_group": _group,
     "allow_plaintext": _truth,
+    "own_keys": _truth,
     "state_trace": _optional_path,
 }
 TLS: dict[str, Check] = {

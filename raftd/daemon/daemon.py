@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import formats, process
+from raftd.daemon import formats, own_keys, process
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.errors import Refused
@@ -33,6 +33,7 @@ from raftd.exit_status import ExitStatus
 from raftd.journal import events as journal
 from raftd.journal import levels as logs
 from raftd.node.core import NodeSettings
+from raftd.node.keys.keyring import KeyStore
 from raftd.node.node import Node
 from raftd.node.start import open_data
 from raftd.raft.configuration import Configuration
@@ -69,12 +70,13 @@ def run(config: Config) -> int:
     try:
         process.refuse_to_take_over(config)
         config = process.within_files(config)
+        config, keys = own_keys.load(config)
         own = _credentials(config)
-        disk, store = _open(config)
+        disk, store = _open(config, own_keys.initial(keys))
         try:
             with closing(store):
                 process.settle_memory()
-                trio.run(_run, config, disk, store, own)
+                trio.run(_run, config, disk, store, own, keys)
             clean = True
         finally:
             _close_disk(disk, clean=clean)
@@ -90,14 +92,14 @@ def run(config: Config) -> int:
     return ExitStatus.OK
 
 
-def _open(config: Config) -> tuple[Disk, SqliteState]:
+def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, SqliteState]:
     formats.prepare(config.data_dir, config.name)
     open_disk = partial(
         Disk.open,
         config.data_dir,
         name=config.name,
         cluster_id=configuration.cluster_id(config),
-        initial=_initial(config),
+        initial=initial or _initial(config),
         membership_index=config.join.index if config.join is not None else 0,
         segment_bytes=config.limits.segment_bytes,
         tail_bytes=config.limits.log_memory_bytes,
@@ -132,9 +134,11 @@ def _credentials(config: Config) -> Credentials | None:
     return own
 
 
-async def _run(config: Config, disk: Disk, store: SqliteState, own: Credentials | None) -> None:
+async def _run(
+    config: Config, disk: Disk, store: SqliteState, own: Credentials | None, keys: KeyStore
+) -> None:
     async with Scheduler().open() as scheduler:
-        transport = _transport(scheduler, config, own)
+        transport = _transport(scheduler, config, own, keys)
         node = Node(
             scheduler,
             disk,
@@ -145,6 +149,7 @@ async def _run(config: Config, disk: Disk, store: SqliteState, own: Credentials 
             addresses=config.members,
             state_trace=_state_trace(config),
             warning=lambda: transport.warning,
+            keys=keys,
         )
         manager = ServiceManager()
         reload = _Reload(config, manager, transport)
@@ -162,7 +167,9 @@ async def _run(config: Config, disk: Disk, store: SqliteState, own: Credentials 
                 await transport.aclose()
 
 
-def _transport(scheduler: Scheduler, config: Config, own: Credentials | None) -> Transport:
+def _transport(
+    scheduler: Scheduler, config: Config, own: Credentials | None, keys: KeyStore
+) -> Transport:
     limits = config.limits
     return Transport(
         scheduler,
@@ -171,6 +178,7 @@ def _transport(scheduler: Scheduler, config: Config, own: Credentials | None) ->
         + max(limits.append_bytes, limits.entry_bytes, ALWAYS_ACCEPTED_BYTES),
         receivers=RECEIVERS_PER_PEER * max(USUAL_MEMBERS, len(config.members)),
         credentials=own,
+        own_key=keys.keyring.key,
         allow_plaintext=config.allow_plaintext,
     )
 
@@ -308,7 +316,7 @@ def _demand_address(config: Config, node: Node) -> None:
 
 def _warn_of_other_members(config: Config, node: Node) -> None:
     index, configuration = node.core.state.configurations[0]
-    members = configuration.members
+    members = configuration.voters
     if index == 0 and members and set(members) != set(config.members):
         log.warning(
             "%s: [members] has %s, but the cluster has %s; this setting is ignored",

@@ -57,7 +57,7 @@ class Core:
     settings: NodeSettings
     health: Health
     wall_clock: Callable[[], float]
-    """Returns seconds since 1970. Only texts for people depend on them."""
+    """Returns seconds since 1970. No safety of the algorithm depends on them."""
     roles_changed: ParkingLot
     """Wakes tasks when role, leader or term change, or a transfer begins or ends."""
     progressed: ParkingLot

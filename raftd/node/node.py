@@ -39,10 +39,13 @@ from raftd.node.applying.snapshots import Snapshots
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.core import Core, NodeSettings
 from raftd.node.health import Health
+from raftd.node.keys.keyring import KeyStore
+from raftd.node.keys.keys import Keys
 from raftd.node.loop import Loop
 from raftd.node.peers.contacts import Contacts
 from raftd.node.peers.exchange import Exchange
-from raftd.node.peers.peers import Network, Peers
+from raftd.node.peers.network import Network
+from raftd.node.peers.peers import Peers
 from raftd.node.requests.answers import Answers
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.lanes import CLIENT, Reader
@@ -82,10 +85,11 @@ class Node:
         wall_clock: Callable[[], float] = time.time,
         state_trace: Sink | None = None,
         warning: Callable[[], str | None] = lambda: None,
+        keys: KeyStore | None = None,
     ) -> None:
         """`addresses` of members are used until the members are changed for the first time. The
         algorithm's events go to `state_trace`, if there is one. `warning` returns a warning for
-        this node's status, or None."""
+        this node's status, or None. `keys` must be loaded."""
         self.name = disk.identity.name
         self._network = network
         raft = _algorithm(scheduler, disk, machine, settings, dice, wall_clock, state_trace)
@@ -103,7 +107,7 @@ class Node:
             roles_changed=ParkingLot(),
             progressed=ParkingLot(),
         )
-        self.peers = Peers(core, network)
+        self.peers = Peers(core, network, keys or KeyStore(disk.path))
         self._contacts = Contacts(core, self.peers, addresses or {})
 
         self._upkeep = Upkeep(core)
@@ -115,10 +119,13 @@ class Node:
         self.reads = Reads(core, self.applier, self.peers)
         self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers)
 
-        self.status_view = Status(core, self.applier, self.peers, warning)
+        self.members = Members(core, self.peers)
+        self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
+        self.status_view = Status(
+            core, self.applier, self.peers, lambda: warning() or self.keys.warning
+        )
         self.log_view = LogView(core, self.applier)
         self.leadership = Leadership(core, self.peers)
-        self.members = Members(core, self.peers)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
         self._checks = Checks(core, self.peers, self.status_view)
@@ -160,6 +167,7 @@ class Node:
                 self._checks,
                 self._trimming,
                 self.leases,
+                self.keys,
             ):
                 nursery.start_soon(part.run)
             task_status.started()
@@ -173,6 +181,10 @@ class Node:
     def feature_level(self) -> int:
         """The feature level that all members support, as far as this node has applied the log."""
         return context_of(self.core.machine).level
+
+    @property
+    def has_own_keys(self) -> bool:
+        return self.peers.trusted.roster is not None
 
     @property
     def applied_index(self) -> int:
@@ -227,11 +239,11 @@ class Node:
         """Keep a member, by default this node, from leading, or let it lead again."""
         return await self.leadership.drain(name, drained=drained, force=force, timeout=timeout)
 
-    def shared_settings(self) -> dict[str, object]:
+    def shared_settings(self) -> dict[str, int | list[int]]:
         """Settings that are not the default, and should be the same on all nodes."""
         settings, defaults = self.core.settings, NodeSettings(Settings())
         own, usual = settings.raft, defaults.raft
-        found: dict[str, object] = {}
+        found: dict[str, int | list[int]] = {}
         if own.election_timeout != usual.election_timeout:
             found["election_timeout_ms"] = [round(end * 1000) for end in own.election_timeout]
         if own.heartbeat_interval != usual.heartbeat_interval:

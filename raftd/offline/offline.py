@@ -18,21 +18,14 @@ from raftd.config import say
 from raftd.exit_status import ExitStatus
 from raftd.offline.repair import Irreparable
 from raftd.offline.stopped import Stopped
+from raftd.setup import failures
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
 from raftd.storage.backup import NoBackup
 from raftd.storage.disk import DirectoryMismatch, RealFiles, StorageError
-from raftd.storage.errors import EXIT_STATUSES, is_full
+from raftd.storage.errors import EXIT_STATUSES
 
-_MISTAKES = (
-    FileExistsError,
-    FileNotFoundError,
-    IsADirectoryError,
-    NotADirectoryError,
-    PermissionError,
-)
-"""Errors that the user has caused, with a wrong path for example. No disk has failed."""
 _NO_GROUP = 65534
 
 
@@ -79,13 +72,11 @@ _STATUSES = EXIT_STATUSES | dict.fromkeys(
 @contextmanager
 def exit_statuses() -> Iterator[None]:
     """Report an error in one sentence, and end the process with the documented exit status."""
-    try:
-        yield
-    except (StorageError, NoBackup, Diverged, NotSupported) as error:
-        say.fail(str(error), _STATUSES.get(type(error), ExitStatus.FAILED))
-    except OSError as error:
-        where = f"{error.filename}: " if error.filename else ""
-        say.fail(f"{where}{error.strerror or error}", _status(error))
+    with failures.exit_statuses():
+        try:
+            yield
+        except (StorageError, NoBackup, Diverged, NotSupported) as error:
+            say.fail(str(error), _STATUSES.get(type(error), ExitStatus.FAILED))
 
 
 def opened(file: Path) -> BinaryIO:
@@ -94,12 +85,6 @@ def opened(file: Path) -> BinaryIO:
         return file.open("rb")
     except OSError as error:
         say.fail(f"cannot read {file}: {error.strerror or error}", ExitStatus.USAGE)
-
-
-def _status(error: OSError) -> ExitStatus:
-    if isinstance(error, _MISTAKES):
-        return ExitStatus.USAGE
-    return ExitStatus.TRY_AGAIN if is_full(error) else ExitStatus.IO_FAILED
 
 
 def demand(digest: str, given: str | None, command: str) -> None:

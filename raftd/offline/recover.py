@@ -14,12 +14,15 @@ import msgspec
 
 import raftd
 from raftd.node.applying import restoring
+from raftd.node.keys import tokens
+from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.offline import founding, offline, origin, replacing
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
+from raftd.setup.output import say_tokens
 from raftd.state_machine import database
 from raftd.state_machine.kv import leases
 from raftd.state_machine.replay import replay
@@ -75,7 +78,7 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
     with offline.exit_statuses(), _created(file) as target:
         offline.become_owner_of(directory)
         if target is None and replacing.is_unfinished(REAL_FILES, directory):
-            _finish(directory)
+            _finish(directory, {})
             return
         with offline.open_stopped(directory) as stopped:
             loaded = stopped.load()
@@ -91,8 +94,8 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
                 return
             offline.rows([*_data(plan, directory), *_new_cluster(plan)])
             offline.demand(digest_of(plan), digest, f"raftd recover {directory}")
-            _recover(stopped, loaded, plan)
-        _finish(directory)
+            invited = _recover(stopped, loaded, plan)
+        _finish(directory, invited)
 
 
 @contextmanager
@@ -173,19 +176,35 @@ def _new_cluster(plan: Plan) -> list[tuple[str, str]]:
     ]
 
 
-def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> None:
-    """Make the new data directory in DIR/recovered. The old data are not changed yet."""
+def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
+    """Make the new data directory in DIR/recovered. The old data are not changed yet. Returns a
+    token for each other member, if the members have their own keys."""
     members = _members(loaded)
     alone = Configuration(
         (plan.node,),
         addresses={plan.node: members.addresses.get(plan.node, "")},
         revoked=members.revoked,
     )
+    store, keyring = KeyStore(stopped.path / replacing.NEW, stopped.files), None
+    invited: dict[str, str] = {}
+    if members.keys:
+        if not members.has(plan.node):
+            raise DirectoryMismatch(
+                stopped.path, "this node is no member; use --to FILE, then `raftd restore --tokens`"
+            )
+        old = KeyStore(stopped.path, stopped.files)
+        if stopped.files.size(old.path) is None:
+            old.save(Keyring())  # else an interrupted replacement takes the new file for the old
+        key, now_ms = store.new_key(plan.node), time.time_ns() // 1_000_000
+        learners = set(members.learners) - set(members.promotions)
+        alone, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
     first_index = founding.first_index(plan.last_index, time.time_ns())
 
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
         database.begin_at(path, first_index, leases.begin_anew)
+        if keyring is not None:
+            store.save(keyring)
 
     seed(
         stopped.files,
@@ -195,21 +214,27 @@ def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> None:
         write,
         replace=True,
     )
+    return invited
 
 
-def _finish(directory: Path) -> None:
+def _finish(directory: Path, invited: dict[str, str]) -> None:
     """Replace the old data by the new, also after a crash in the middle of that."""
     old = directory / _name_for_old_data(directory)
     replacing.replace_content(REAL_FILES, directory, old)
     with offline.open_stopped(directory) as stopped:
         loaded = stopped.load()
     identity = loaded.document.identity
+    has_keys = bool(loaded.document.initial.keys)
     click.echo(
-        f"Done: {identity.name} is the only member of the new cluster"
+        f"Done: {identity.name} is the only {'voter' if has_keys else 'member'} of the new cluster"
         f" {identity.cluster_id.hex()},\nwhose log begins at entry {loaded.first_index}."
-        f" The old data are in\n{old}.\n"
-        "Start the node, then add the other members again, each with an empty data directory."
+        f" The old data are in\n{old}."
     )
+    then = "add the other members again"
+    if has_keys:
+        then = "let the others join" + ("" if invited else " (`raftctl members token NAME`)")
+    click.echo(f"Start the node, then {then}, each with an empty data directory.")
+    say_tokens(invited)
 
 
 def _name_for_old_data(directory: Path) -> str:

@@ -16,11 +16,14 @@ from raftd.config import say
 from raftd.config.check_config import CONFIGURATION_FILE, load_or_exit, only_configuration
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
+from raftd.node.keys import tokens
+from raftd.node.keys.keyring import KeyStore
 from raftd.offline import founding, offline
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
 from raftd.setup import hosts, new_file
+from raftd.setup.output import say_tokens
 from raftd.state_machine import copies, database
 from raftd.state_machine.errors import Damaged
 from raftd.state_machine.kv import leases
@@ -56,7 +59,16 @@ from raftd.storage.files import REAL_FILES, naming
     help="Begin the log at entry N. Do not give this on the first host: raftd chooses N there, and "
     "prints the command for the other hosts.",
 )
-def restore(file: Path, configuration: Path | None, given: str | None, chosen: int | None) -> None:
+@click.option(
+    "--tokens",
+    "with_tokens",
+    is_flag=True,
+    help="Restore only this host, with a new key, and print a token for `raftd join` on each other "
+    "one. This needs no configuration. It is the default if CONFIG has own_keys = true.",
+)
+def restore(
+    file: Path, configuration: Path | None, given: str | None, chosen: int | None, with_tokens: bool
+) -> None:
     """Make the data directory of this node from the backup FILE, for a new cluster.
 
     Run this on one host first. It prints the command to run on the other hosts. Then start all
@@ -68,7 +80,13 @@ def restore(file: Path, configuration: Path | None, given: str | None, chosen: i
     each other.
     """
     new_file.remove_trial(configuration)
+    if with_tokens and configuration is None and not new_file.is_configured():
+        _restore_with_tokens(file, None, given, chosen)
+        return
     config = load_or_exit(configuration or only_configuration())
+    if with_tokens or config.own_keys:
+        _restore_with_tokens(file, config, given, chosen)
+        return
     with offline.exit_statuses(), offline.opened(file) as source:
         about = backup.read(source)
         target = Path(os.path.realpath(config.data_dir))
@@ -92,6 +110,37 @@ def restore(file: Path, configuration: Path | None, given: str | None, chosen: i
         )
     else:
         _tell_next(file, given, first_index, others, target)
+
+
+def _restore_with_tokens(
+    file: Path, config: Config | None, given: str | None, chosen: int | None
+) -> None:
+    """Make a cluster whose only voter is this node. No certificate of the old one counts in it."""
+    from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
+
+    with offline.exit_statuses(), offline.opened(file) as source:
+        about = backup.read(source)
+        node, addresses = restore_tokens.prepare(config, about, given)
+        target = Path(os.path.realpath(node.config.data_dir))
+        _demand_no_data(target)
+        first_index = _first_index(about, chosen)
+        store = KeyStore(target)
+        key, now_ms = store.new_key(node.name), time.time_ns() // 1_000_000
+        members, keyring, invited = tokens.found(node.name, key, addresses, now_ms)
+        node.write_configuration({})
+        offline.become_owner_of(target)
+
+        def write(path: Path) -> None:
+            _write_state(source, about, first_index, path)
+            store.save(keyring)
+
+        begin = SnapshotMetadata(first_index - 1, about.last_included_term, members)
+        identity = new_identity(REAL_FILES, node.name, REAL_FILES.random(16))
+        seed(REAL_FILES, target, identity, begin, write)
+    click.echo(f"Restored all entries up to {about.last_included_index} to {target}.")
+    offline.rows([("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))])
+    click.echo("\nStart the node. Do not restore the other hosts: move their old data away.")
+    say_tokens(invited)
 
 
 def _demand_no_data(target: Path) -> None:
@@ -154,7 +203,7 @@ def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Co
     if new_file.is_trial(config.source) and (given or not is_alone):
         say.fail(
             f"{config.source} is only for a trial node; run `raftd init` first, which writes the"
-            " configuration of this host",
+            " configuration of this host, or add --tokens",
             ExitStatus.USAGE,
         )
     if given is None:

@@ -12,18 +12,14 @@ from collections.abc import Collection, Mapping
 from typing import TypeVar, assert_never
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
-from raftd.raft.configuration import Configuration
+from raftd.raft import key_changes
+from raftd.raft.configuration import Configuration, Token
+from raftd.raft.key_changes import KeyChange, NewToken, RenewKeys, SetCertificates, UseToken
+from raftd.raft.refusals import ChangeRefused, NothingToDo, no_member
 
 T = TypeVar("T")
-
-
-class ChangeRefused(Exception):
-    """The change is not possible with the present members; the message says why."""
-
-
-class NothingToDo(ChangeRefused):
-    """The members are already as the change would make them."""
 
 
 class AddMember(msgspec.Struct, frozen=True, tag="add"):
@@ -32,6 +28,7 @@ class AddMember(msgspec.Struct, frozen=True, tag="add"):
     name: str
     address: str
     voter: bool = True
+    token: Token | UnsetType = UNSET
 
 
 class PromoteMember(msgspec.Struct, frozen=True, tag="promote"):
@@ -56,6 +53,7 @@ class ReplaceMember(msgspec.Struct, frozen=True, tag="replace"):
     name: str
     by: str
     address: str
+    token: Token | UnsetType = UNSET
 
 
 class SetAddress(msgspec.Struct, frozen=True, tag="set-address"):
@@ -77,6 +75,7 @@ Change = (
     | ReplaceMember
     | SetAddress
     | RevokeCertificates
+    | KeyChange
 )
 
 
@@ -90,8 +89,12 @@ class _Draft:
         self.since = dict(members.since)
         self.promotions = dict(members.promotions)
         self.revoked = members.revoked
+        self.keys = dict(members.keys)
+        self._before = members
 
-    def admit(self, name: str, address: str, index: int) -> None:
+    def admit(self, name: str, address: str, index: int, token: Token | UnsetType) -> None:
+        if keys := key_changes.invited(self._before, None if token is UNSET else token):
+            self.keys[name] = keys
         self.learners.add(name)
         self.addresses[name] = address
         self.since[name] = index
@@ -101,6 +104,7 @@ class _Draft:
         self.learners.discard(name)
         self.addresses.pop(name, None)
         self.since.pop(name, None)
+        self.keys.pop(name, None)
         self.promotions.pop(name, None)
         for successor, old in self.promotions.items():
             if old == name:
@@ -115,6 +119,7 @@ class _Draft:
             self.since,
             self.promotions,
             self.revoked,
+            self.keys or UNSET,
         )
 
 
@@ -139,6 +144,8 @@ def target(members: Configuration, change: Change, index: int) -> Configuration:
             _set_address(draft, members, change)
         case RevokeCertificates():
             draft.revoked = change.revoked
+        case NewToken() | UseToken() | SetCertificates() | RenewKeys():
+            draft.keys = key_changes.changed(members, change)
         case _:
             assert_never(change)
     if not draft.voters:
@@ -149,7 +156,7 @@ def target(members: Configuration, change: Change, index: int) -> Configuration:
 def _add(draft: _Draft, members: Configuration, change: AddMember, index: int) -> None:
     _demand_new(members, change.name)
     _demand_free(members, None, change.address)
-    draft.admit(change.name, change.address, index)
+    draft.admit(change.name, change.address, index, change.token)
     if change.voter:
         draft.promotions[change.name] = ""
 
@@ -158,9 +165,12 @@ def _promote(draft: _Draft, members: Configuration, change: PromoteMember) -> No
     _demand(members, change.name)
     if change.name in members.voters:
         raise NothingToDo(f"{change.name} is a voter already")
-    if change.name in members.promotions:
+    keys = members.keys.get(change.name)
+    if keys is not None and len(members.voters) == 1 and not keys.promote_alone:
+        draft.keys[change.name] = msgspec.structs.replace(keys, promote_alone=True)
+    elif change.name in members.promotions:
         raise NothingToDo(f"{change.name} is going to be a voter when it has caught up")
-    draft.promotions[change.name] = ""
+    draft.promotions.setdefault(change.name, "")
 
 
 def _demote(draft: _Draft, members: Configuration, change: DemoteMember) -> None:
@@ -191,18 +201,13 @@ def _replace(draft: _Draft, members: Configuration, change: ReplaceMember, index
         raise ChangeRefused(f"{change.name} is being replaced already")
     _demand_new(members, change.by)
     _demand_free(members, change.name, change.address)
-    draft.admit(change.by, change.address, index)
+    draft.admit(change.by, change.address, index, change.token)
     if change.name in members.voters:
         draft.promotions[change.by] = change.name
         return
     if change.name in members.promotions:
         draft.promotions[change.by] = members.promotions[change.name]
     draft.drop(change.name)
-
-
-def no_member(name: str) -> str:
-    """The message for a change that names somebody who is not a member."""
-    return f"there is no member {name}"
 
 
 def promoted(members: Configuration, name: str) -> Configuration:
@@ -225,6 +230,7 @@ def first_step(members: Configuration, new: Configuration) -> Configuration:
         outgoing_voters=members.voters,
         addresses={**_only(members.addresses, members.voters), **new.addresses},
         since={**_only(members.since, members.voters), **new.since},
+        own_keys={**_only(members.keys, members.voters), **new.keys} or UNSET,
     )
 
 
@@ -236,6 +242,7 @@ def last_step(joint: Configuration) -> Configuration:
         outgoing_voters=(),
         addresses=_only(joint.addresses, staying),
         since=_only(joint.since, staying),
+        own_keys=_only(joint.keys, staying) or UNSET,
     )
 
 

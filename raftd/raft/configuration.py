@@ -11,6 +11,37 @@ from collections.abc import Mapping
 
 import msgspec
 
+AUTHORITY = b""
+"""In the place of a certificate: any that the cluster's CA has made for this member."""
+TOKEN_LIFE_MS = 3_600_000
+
+
+class Token(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Lets one host join. `hash` is that of its secret. Times are Unix times of a leader."""
+
+    hash: bytes
+    made_ms: int
+    used_ms: int = 0
+    used_from: str = ""
+
+    def is_valid(self, now_ms: int) -> bool:
+        return abs(now_ms - self.made_ms) < TOKEN_LIFE_MS
+
+
+class MemberKeys(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How a member proves who it is, if the members have their own keys (raftd.node.keys)."""
+
+    certificates: tuple[bytes, ...] = ()
+    """None until it has joined. Two during a renewal: the old one, then the new one."""
+    token: Token | None = None
+    must_renew: bool = False
+    promote_alone: bool = False
+    """An administrator wants it to vote, even as one of only two voters."""
+
+    @property
+    def is_renewing(self) -> bool:
+        return self.must_renew or len(self.certificates) > 1 or AUTHORITY in self.certificates
+
 
 class Configuration(msgspec.Struct, frozen=True):
     """The members of a cluster, by name. `addresses` contains one URL for each.
@@ -29,6 +60,26 @@ class Configuration(msgspec.Struct, frozen=True):
     since: Mapping[str, int] = {}
     promotions: Mapping[str, str] = {}
     revoked: str = ""
+    own_keys: Mapping[str, MemberKeys] | msgspec.UnsetType = msgspec.UNSET
+    """Read `keys` instead. It is not encoded if unset, because raftd 0.1 does not know it."""
+
+    @property
+    def keys(self) -> Mapping[str, MemberKeys]:
+        """One for each member, or none if the members do not have their own keys."""
+        return {} if self.own_keys is msgspec.UNSET else self.own_keys
+
+    @property
+    def joined(self) -> tuple[str, ...]:
+        """The members, without those whose token nobody has used."""
+        return tuple(filter(self.has_joined, self.members))
+
+    @property
+    def with_authority(self) -> list[str]:
+        """The members that have not finished the change from the CA to their own keys."""
+        return [name for name, each in self.keys.items() if AUTHORITY in each.certificates]
+
+    def has_joined(self, name: str) -> bool:
+        return name not in self.keys or bool(self.keys[name].certificates)
 
     @property
     def is_joint(self) -> bool:
@@ -49,6 +100,16 @@ class Configuration(msgspec.Struct, frozen=True):
     def is_member(self, name: str, membership_index: int) -> bool:
         """True if there is a member with this name and it was admitted by this entry."""
         return self.since.get(name, 0) == membership_index and self.has(name)
+
+
+class Roster(msgspec.Struct, frozen=True):
+    """The configuration that was in force at a committed index."""
+
+    index: int
+    members: Configuration
+
+    def has_removed(self, name: str, membership_index: int) -> bool:
+        return membership_index <= self.index and not self.members.is_member(name, membership_index)
 
 
 _decoder = msgspec.msgpack.Decoder(Configuration)

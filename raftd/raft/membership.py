@@ -4,9 +4,13 @@ To change the voters, `begin` appends the joint configuration C_old,new. When th
 `go_on` appends C_new. All of this is in the log, so a new leader can finish the change. Other
 changes take one entry. There is only one change at a time, and none before the leader has committed
 an entry of its own term.
+
+If the members have their own keys, a promotion has two more rules: `needs_partner` and `unaware`.
 """
 
 from __future__ import annotations
+
+from functools import reduce
 
 from raftd.raft import append_entries, changes
 from raftd.raft.changes import Change
@@ -49,10 +53,49 @@ def go_on(state: State, now: float) -> None:
         _adopt(state, now, changes.last_step(members))
         return
     for name in sorted(members.promotions):
-        if _has_caught_up(state, now, state.progress.get(name)):
-            state.note(f"promotes {name}, which has caught up", "info")
-            _adopt(state, now, changes.first_step(members, changes.promoted(members, name)))
+        if not _has_caught_up(state, now, state.progress.get(name)):
+            continue
+        names = _pair(state, name) if needs_partner(members, name) else [name]
+        new = reduce(changes.promoted, names, members)
+        if names and not unaware(state, new):
+            for each in names:
+                state.note(f"promotes {each}, which has caught up", "info")
+            _adopt(state, now, changes.first_step(members, new))
             return
+
+
+def needs_partner(members: Configuration, name: str) -> bool:
+    """A single voter that expects several others promotes two in one step. Two voters stop if
+    either fails, and then the third could not join."""
+    return (
+        name in members.keys
+        and not members.keys[name].promote_alone
+        and len(members.voters) == 1
+        and not members.promotions[name]
+        and sum(not replaced for replaced in members.promotions.values()) > 1
+    )
+
+
+def _pair(state: State, name: str) -> list[str]:
+    """`name` and another learner that can be promoted with it, or nobody. The other may lag a
+    little, because the leader and `name` are a majority."""
+    index, members = state.configurations[-1]
+    for other, replaced in sorted(members.promotions.items()):
+        progress = state.progress[other]
+        if other != name and not replaced and progress.answers and progress.match_index >= index:
+            return [name, other]
+    return []
+
+
+def unaware(state: View, new: Configuration) -> list[str]:
+    """The voters of `new` that may not have saved all certificates. A promotion waits for them,
+    because otherwise a running majority could refuse each other's connections."""
+    index, members = state.configurations[-1]
+    if not members.keys:
+        return []
+    saved = {name: progress.match_index for name, progress in state.progress.items()}
+    saved[state.name] = state.persisted_index
+    return [name for name in new.voters if saved[name] < index]
 
 
 def must_go(state: State) -> bool:

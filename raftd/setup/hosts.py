@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 import sys
 from collections.abc import Iterator, Sequence
@@ -10,9 +9,8 @@ from collections.abc import Iterator, Sequence
 import click
 
 from raftd.config import settings
+from raftd.config.short_address import DEFAULT_PORT, split
 from raftd.wire import address
-
-DEFAULT_PORT = 7001
 
 
 def ask() -> Iterator[str]:
@@ -38,7 +36,7 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
             )
         try:
             settings.name(name)
-            host, port = _split(place)
+            host, port = split(place)
             if port is None:
                 port = used.get(host, DEFAULT_PORT - 1) + 1
             used[host] = port
@@ -53,27 +51,12 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
     return found
 
 
-def _split(place: str) -> tuple[str, int | None]:
-    """The host and the port. IPv6 addresses get brackets. Raises settings.Wrong."""
-    rest = place.removeprefix("tls+").removeprefix("tcp://")
-    try:
-        return (f"[{rest}]" if ipaddress.ip_address(rest).version == 6 else rest), None
-    except ValueError:
-        pass
-    host, colon, port = rest.rpartition(":")
-    if not colon or rest.endswith("]"):
-        return rest, None
-    if not (port.isascii() and port.isdigit() and len(port) <= 5):
-        raise settings.Wrong("the port is not a number from 1 to 65535")
-    return host, int(port)
-
-
 def ask_for_tls() -> bool:
     """Ask whether nodes encrypt their connections. Raises click.UsageError without a terminal."""
     text = "Without TLS, anyone who can reach a node's port can read and change all data"
     if not sys.stdin.isatty():
         raise click.UsageError(
-            f"{text}: choose --tls, or --trust-network if only the nodes can reach it"
+            f"{text}: choose --tokens or --tls, or --trust-network if only the nodes can reach it"
         )
     click.echo(f"{text}.", err=True)
     return click.confirm("Encrypt with TLS?", default=True, err=True)

@@ -1,7 +1,7 @@
 """`raftd init`: writes the configurations of a new cluster, from the names and addresses of nodes.
 
 The same command writes on each host what that host needs. It writes nothing that a node would
-reject, and starts nothing.
+reject, and starts nothing. With --tokens, first_host.py does the work instead.
 """
 
 from __future__ import annotations
@@ -13,19 +13,28 @@ import click
 
 from raftd.config import places, say
 from raftd.setup import hosts, new_file
+from raftd.setup.output import OUTPUT, report
 from raftd.wire import address
 
 _EXAMPLES = """\b
 Examples:
+  raftd init --tokens node1=host1 node2=host2 node3=host3
+      on host1; then `raftd join` on the others
   raftd init
       asks for everything
   raftd init --tls node1=192.0.2.1 node2=192.0.2.2 node3=192.0.2.3
-      three hosts; type the same on each of them
+      with your own CA; type the same on each of them
 """
 
 
 @click.command(short_help="Write the configurations of a new cluster.", epilog=_EXAMPLES)
 @click.argument("nodes", nargs=-1, metavar="[NAME=ADDRESS]...")
+@click.option(
+    "--tokens",
+    is_flag=True,
+    help="Start the first node here, and print a token for `raftd join` on each other host. The "
+    "connections are encrypted, with keys that need no care.",
+)
 @click.option(
     "--tls",
     is_flag=True,
@@ -52,13 +61,16 @@ Examples:
 @click.option(
     "--force", is_flag=True, help="Replace existing files; the old ones are kept as .old."
 )
+@OUTPUT
 def init(
     nodes: tuple[str, ...],
+    tokens: bool,
     tls: bool,
     trust_network: bool,
     cluster: str,
     directory: Path | None,
     force: bool,
+    output: str,
 ) -> None:
     """Write the configurations of a new cluster.
 
@@ -73,7 +85,29 @@ def init(
         raise click.UsageError("choose one of --tls (encrypt) and --trust-network (do not encrypt)")
     if not nodes and not sys.stdin.isatty():
         raise click.UsageError("name the nodes, as in node1=192.0.2.1 node2=192.0.2.2 ...")
+    if tokens and (trust_network or cluster or directory):
+        raise click.UsageError(
+            "with --tokens, leave --trust-network, --cluster and --directory out"
+        )
+    if output == "json" and not (tokens and nodes):
+        raise click.UsageError("-o json needs --tokens and the nodes")
     given = nodes or tuple(hosts.ask())
+    if tokens:
+        from raftd.setup import first_host  # noqa: PLC0415 - the daemon does not need it
+
+        report(output, lambda: first_host.found(hosts.members(given, encrypted=True), force=force))
+    else:
+        _write_files(given, tls, trust_network, cluster, directory, force)
+
+
+def _write_files(
+    given: tuple[str, ...],
+    tls: bool,
+    trust_network: bool,
+    cluster: str,
+    directory: Path | None,
+    force: bool,
+) -> None:
     members = hosts.members(given, encrypted=tls)
     if trust_network and address.all_encrypted(members.values()):
         raise click.UsageError("all these addresses are encrypted; leave --trust-network out")

@@ -87,6 +87,11 @@ def is_trial(file: Path) -> bool:
     return digest.strip() == hashlib.sha256(text).hexdigest().encode()
 
 
+def is_configured() -> bool:
+    """True if this host has a configuration besides that of a new installation."""
+    return not all(map(is_trial, places.configuration_directory().glob("*.toml")))
+
+
 def remove_trial(chosen: Path | None = None) -> None:
     """Remove the node1.toml of a new installation if nobody has changed it, its node has no data,
     and this host has another configuration. Keep it if it is the `chosen` one."""

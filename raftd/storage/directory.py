@@ -4,6 +4,7 @@
     node-id      a document: NodeDocument
     peers        a document: PeersDocument
     standing     a document: Standing; missing until it has something to say
+    keys         raftd.node.keys.keyring; only if the members have their own keys
     hard-state   raftd.storage.hard_state
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots

@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from raftd.raft.changes import Change
-from raftd.raft.configuration import Configuration
+from raftd.raft.configuration import Configuration, Roster
 from raftd.raft.messages import Counter
 
 # \Z, not $: a dollar sign lets a final newline through.
@@ -141,6 +141,15 @@ class DrainResponse(msgspec.Struct, frozen=True, tag="drain!"):
     """The node has done this."""
 
 
+class RosterRequest(msgspec.Struct, frozen=True, tag="roster?"):
+    """A node without a leader asks whom to trust. It is sent only if the members have their own
+    keys, and a listed certificate is all that the sender needs."""
+
+
+class RosterResponse(msgspec.Struct, frozen=True, tag="roster!"):
+    roster: Roster | None
+
+
 Failure = Literal["no-quorum", "unknown", "busy", "refused"]
 
 
@@ -182,6 +191,8 @@ ClientMessage = (
     | FetchResponse
     | MembersResponse
     | DrainResponse
+    | RosterRequest
+    | RosterResponse
     | FailedResponse
     | RefusedResponse
 )

@@ -47,13 +47,15 @@ class Hosts(Mapping[str, Machine]):
 
     @classmethod
     @contextmanager
-    def boot(cls, installed: Path, shared: Path, logs: Path) -> Iterator[Self]:
-        """Boot all at the same time, in a network of their own."""
+    def boot(
+        cls, installed: Path, shared: Path, logs: Path, other: Mapping[str, Path] = {}
+    ) -> Iterator[Self]:
+        """Boot all at the same time, in a network of their own. Some may have `other` trees."""
         network = f"raftd-package-{os.getpid()}"
 
         def start(node: str) -> Machine:
             log = logs / f"{node}.log"
-            machine = Machine(installed, shared, log, network=network, name=node)
+            machine = Machine(other.get(node, installed), shared, log, network=network, name=node)
             stack.enter_context(machine)
             interface = _INTERFACE.format(ADDRESSES[node])
             machine.write("/etc/systemd/network/10-host0.network", interface)

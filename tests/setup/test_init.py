@@ -83,7 +83,7 @@ def test_an_ipv6_address_is_written_as_scp_wants_it(tmp_path: Path, home: Path) 
 
 
 def test_the_examples_work_without_a_terminal(tmp_path: Path, home: Path) -> None:
-    examples = re.findall(r"init (.*=.*)", RAFTD_EXAMPLES + RAFTCTL_EXAMPLES)
+    examples = re.findall(r"init (--tls .*=.*)", RAFTD_EXAMPLES + RAFTCTL_EXAMPLES)
     assert len(examples) == 2
     for number, example in enumerate(examples):
         done = init(home, "--directory", str(tmp_path / str(number)), *example.split())
@@ -96,7 +96,7 @@ def test_the_examples_work_without_a_terminal(tmp_path: Path, home: Path) -> Non
         (("--tls", "--trust-network", *THREE), "choose one of --tls (encrypt) and --trust-network"),
         (("--trust-network", "node1=tls+tcp://[::1]:1"), "all these addresses are encrypted"),
         ((), "name the nodes, as in node1=192.0.2.1"),
-        (THREE, "can read and change all data: choose --tls, or --trust-network"),
+        (THREE, "can read and change all data: choose --tokens or --tls, or --trust-network"),
         (("node1",), "'node1' is not a node; write NAME=ADDRESS"),
         (("node1=",), "'node1=' is not a node"),
         (("no de=::1",), "is not a valid name"),

@@ -8,11 +8,13 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
 
-from tests.simulation import campaign, mutations, stories
+from tests.simulation import campaign, mutations, stories, stories_keys
 from tests.simulation.plan import plan
 from tests.simulation.stage import play
 from tests.simulation.state_trace import StateTrace
 from tests.simulation.world import Result, World
+
+STORIES = stories.ALL | stories_keys.ALL
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -23,7 +25,7 @@ def main(arguments: Sequence[str]) -> int:
     if options.seeds is not None:
         return campaign.main(options.first, options.seeds, options.jobs)
     if options.story is not None:
-        world = play(stories.ALL[options.story], options.seed or 0)
+        world = play(STORIES[options.story], options.seed or 0)
         return 1 if _show(world, options.last, options.mutation).property else 0
     if options.seed is None:
         print("Which seed? `python -m tests.simulation SEED`, or `--seeds N` for many.")
@@ -56,7 +58,7 @@ def _show(world: World, last: int | None, mutation: str | None) -> Result:
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     parser.add_argument("seed", type=int, nargs="?", help="replay this seed and print its trace")
-    parser.add_argument("--story", choices=stories.ALL, help="play this instead of random faults")
+    parser.add_argument("--story", choices=STORIES, help="play this instead of random faults")
     parser.add_argument("--last", type=int, help="with SEED: only so many lines of the trace")
     parser.add_argument("--mutation", help="with SEED: with this deliberate bug")
     parser.add_argument(

@@ -16,6 +16,9 @@ from tests.storage.simulation import SimulatedFiles
 if TYPE_CHECKING:
     from tests.simulation.process import Process
 
+NOON = 1_763_900_000.0
+"""What wall clocks show at the beginning."""
+
 
 class Host:
     """`process` is `None` while it is down. `machine` is the state machine's state on disk."""
@@ -32,6 +35,9 @@ class Host:
         self.is_unwinding = False
         """The tasks of a dead process have not ended yet."""
         self.machine: Machine | None = None
+        self.keys = None
+        """Its KeyStore, as the last start loaded it."""
+        self.wall_offset = 0.0
         self.lives = 0
         self.rotten = False
         """A bit of its disk flipped, and nobody has noticed yet."""

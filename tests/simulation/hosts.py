@@ -15,6 +15,7 @@ from raftd.storage.disk import (
     StorageFailed,
 )
 from tests.simulation.host import Host
+from tests.simulation.keys import SimulatedKeyStore
 from tests.simulation.machine import Machine
 from tests.simulation.process import Process, WatchedDisk
 from tests.simulation.threads import Killed
@@ -76,6 +77,9 @@ class Hosts:
             files=host.files,
         )
         assert isinstance(disk, WatchedDisk)
+        host.keys = SimulatedKeyStore(host)
+        if world.plan.tls:
+            host.keys.load()
         disk.durable = host.durable
         host.machine = machine
         world.say(f"{host.name} begins life {disk.identity.life}; {' '.join(disk.notes)}")

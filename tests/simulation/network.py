@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -18,8 +19,10 @@ from raftd.raft.messages import Request, RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
 from raftd.transport.transport import Unreachable
+from raftd.transport.trust import Certified, OwnKey, Trust
 from raftd.wire import codec
 from raftd.wire.client_messages import ForwardRequest
+from tests.simulation.threads import Killed
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process
@@ -28,16 +31,17 @@ if TYPE_CHECKING:
 REFUSED_QUICKLY = 0.5
 """Share of requests to a node that is down whose sender learns of it at once."""
 Vote = RequestVoteRequest | RequestVoteResponse
-Handler = Callable[[bytes, str | None], Promise[bytes | None]]
+Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
 
 
 class Call:
     """One request under way."""
 
-    __slots__ = ("answer", "request", "sender", "timer", "to")
+    __slots__ = ("answer", "request", "sender", "shown", "timer", "to")
 
     def __init__(self, sender: Process, to: str, request: bytes) -> None:
         self.sender = sender
+        self.shown = sender.port.shown
         self.to = to
         self.request = request
         self.answer: Promise[bytes] = Promise()
@@ -61,6 +65,12 @@ class Port:
         self._peers: set[str] = set()
         self._calls: dict[Call, None] = {}
         self.handler: Handler | None = None
+        self.guests = None
+        self.shown: Certified | None = None
+        """Its own certificate. None without TLS."""
+        self.trust = Trust()
+        self.answering: dict[str, Certified | None] = {}
+        self.refusing: set[str] = set()
 
     async def serve(
         self,
@@ -113,10 +123,38 @@ class Port:
         return None
 
     def refuse_revoked(self, revoked: str) -> None:
-        """Connections are not encrypted."""
+        """Nobody revokes certificates."""
 
     async def check_revoked(self, revoked: str) -> None:
-        """Nor are they here."""
+        """Nor here."""
+
+    def set_trust(self, trust: Trust) -> None:
+        self.trust = trust
+
+    def use_key(self, key: OwnKey) -> None:
+        self.shown = Certified(self._process.name, key.certificate)
+        self._process.world.count("new key")
+        self.break_connections()
+
+    def certified(self, name: str) -> Certified | None:
+        return self.answering.get(name)
+
+    def is_refused_by(self, name: str) -> bool:
+        return name in self.refusing
+
+    def answer_guests(self, handler) -> None:
+        self.guests = handler
+
+    async def ask_as_guest(self, name: str, request: bytes) -> bytes:
+        other = self._process.world.nodes[name].process
+        is_cut = {(name, self._process.name), (self._process.name, name)} & self._network.cut
+        if other and other.port.guests and not is_cut and self.trust.accepts(other.port.shown):
+            call = Call(self._process, name, request)
+            answer = other.order(other.port.guests, request, "192.0.2.9")
+            answer.when_done(partial(self._process.enter, call.answer.follow))
+            with suppress(Killed):
+                return await call.answer
+        raise Unreachable(f"{name} takes no guests")
 
 
 class Network:
@@ -182,15 +220,32 @@ class Network:
             )
 
     def _handle(self, process: Process, handler: Handler, call: Call) -> None:
-        handler(call.request, None).when_done(partial(self._answer, process, call))
+        port = call.sender.port
+        if call.shown is not None:
+            port.refusing.discard(process.name)
+            if not port.trust.accepts(process.port.shown):
+                return
+            if not self._world.keys.accepts(process, call.shown):
+                port.refusing.add(process.name)
+                self._carry(call.to, call.sender.name, self._end, call, call.fail, "refused")
+                return
+        handler(call.request, call.shown).when_done(partial(self._answer, process, call))
 
     def _answer(self, process: Process, call: Call, answer: Promise[bytes | None]) -> None:
         data = answer.result()
         if data is not None and not process.is_dead:
             late = self._lateness(data)
-            self._carry(
-                process.name, call.sender.name, self._end, call, call.succeed, data, late=late
-            )
+            end = partial(self._take_answer, call, process.port.shown, data)
+            if call.shown is not None and not process.port.trust.accepts(call.shown):
+                end = partial(call.fail, "the connection was closed")
+            self._carry(process.name, call.sender.name, self._end, call, end, late=late)
+
+    def _take_answer(self, call: Call, shown: Certified | None, data: bytes) -> None:
+        if self._world.keys.accepts(call.sender, shown):
+            call.sender.port.answering[call.to] = shown
+            call.succeed(data)
+        else:
+            call.fail("the connection was closed")
 
     def _end(self, call: Call, how: Callable[..., None], *args: Any) -> None:
         """An answer has come."""

@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.raft.changes import (
@@ -25,7 +27,8 @@ from raftd.raft.changes import (
     SetAddress,
     target,
 )
-from raftd.raft.configuration import Configuration
+from raftd.raft.configuration import Configuration, Token
+from raftd.raft.key_changes import RenewKeys
 from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DirectoryDamaged, StorageFailed
 from tests.simulation.host import Host
@@ -59,6 +62,7 @@ class Operators:
             "draining": self._drain,
             "reconfiguration": self._move,
             "membership": self._change_members,
+            "renewal": self._renew,
         }
 
     def _order(self, kind: str, host: Host, order: Callable[[Node], Awaitable[Any]]) -> None:
@@ -126,8 +130,13 @@ class Operators:
         if process is not None and process.state.configuration.members:
             self._addresses += 1
             name = self._random.choice(process.state.configuration.members)
-            change = SetAddress(name, f"tcp://{name}:{self._addresses}")
+            change = SetAddress(name, self._world.plan.address(name, self._addresses))
             self._change("reconfiguration", process, change)
+
+    def _renew(self) -> None:
+        process = self._some_node()
+        if process is not None:
+            self._change("renewal", process, RenewKeys(first=not process.state.configuration.keys))
 
     def _some_node(self) -> Process | None:
         """Mostly one that takes itself for the leader."""
@@ -140,7 +149,7 @@ class Operators:
     def _choose(self, members: Configuration) -> Change:
         name = self._random.choice(members.members)
         newcomer = f"n{self._born + 1}"
-        address = f"tcp://{newcomer}:1"
+        address = self._world.plan.address(newcomer)
         changes: list[Change] = [PromoteMember(name), DemoteMember(name), RemoveMember(name)]
         if self._born < MOST:
             changes += [AddMember(newcomer, address)] * 2
@@ -152,6 +161,9 @@ class Operators:
         state = process.state
         if state.configuration.is_joint:
             return
+        invites = state.configuration.keys and isinstance(change, AddMember | ReplaceMember)
+        if invites:
+            change = msgspec.structs.replace(change, token=Token(b"", 0))
         try:
             new = target(state.configuration, change, state.log.last_index + 1)
         except ChangeRefused:
@@ -161,11 +173,17 @@ class Operators:
         if isinstance(change, AddMember | ReplaceMember):
             self._born += 1
         force, timeout = self._random.random() < 0.5, 2 * self._timeout
+        make = self.invite if invites else Node.change_members
         self._order(
             kind,
             process.host,
-            lambda node: node.change_members(change, dry_run=False, force=force, timeout=timeout),
+            lambda node: make(node, change, dry_run=False, force=force, timeout=timeout),
         )
+
+    async def invite(self, node: Node, change: AddMember | ReplaceMember, **options: Any) -> None:
+        _, token = await node.keys.joining.invite(change, **options)
+        if token is not None:
+            self._world.keys.tokens[getattr(change, "by", change.name)] = token
 
     def _can_go_on(self, new: Configuration) -> bool:
         """A majority is left that is not lost for ever."""
@@ -181,11 +199,13 @@ class Operators:
             if host.process is not None:
                 members = host.process.state.committed_configuration
                 for name in members.members:
-                    if name not in world.nodes:
-                        self._start(name, members.since[name])
+                    if name in members.keys and members.keys[name].token:
+                        world.keys.admit(name)
+                    elif name not in world.nodes:
+                        self.new_host(name, members.since[name])
         world.after(POLL, self.look_for_members)
 
-    def _start(self, name: str, index: int) -> None:
+    def new_host(self, name: str, index: int) -> Host:
         world = self._world
         host = Host(name, str(world.plan.seed), Configuration(()), world.plan.disk_latency)
         host.membership_index = index
@@ -195,3 +215,4 @@ class Operators:
         world.say(f"{name} is a new host, admitted by entry {index}")
         delay = 0.0 if world.healed else self._random.expovariate(1.0)
         world.after(delay, world.hosts.start, host)
+        return host

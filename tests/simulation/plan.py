@@ -97,6 +97,13 @@ class Plan(msgspec.Struct, frozen=True):
     watchers: int = 0
     """Clients that watch accounts, and as many that move amounts between these."""
 
+    tls: str = ""
+    """How a cluster with TLS begins: all have their "own" keys, n1 has made "tokens" for the
+    others, or all have certificates from an "authority"."""
+
+    def address(self, name: str, port: int = 1) -> str:
+        return f"{'tls+' if self.tls else ''}tcp://{name}:{port}"
+
     @property
     def names(self) -> tuple[str, ...]:
         return tuple(f"n{number + 1}" for number in range(self.nodes))
@@ -232,11 +239,22 @@ def plan(seed: int) -> Plan:
         batch_bytes=random.choice((1, 300, 1 << 18)),
         most_calls=random.choice((8, 64)),
     )
+    if seed % 16 == 14:
+        return _with_keys(chosen)
     if seed % 3 == 1:
         return _with_lock(chosen)
     if Random(f"watch {seed}").randrange(3) == 1:
         return msgspec.structs.replace(chosen, clients=2, watchers=3)
     return chosen
+
+
+def _with_keys(plan: Plan) -> Plan:
+    """Every sixteenth seed changes members and keys. Nothing keeps a majority from electing."""
+    random = Random(f"with keys {plan.seed}")
+    rates = {kind: rate for kind, rate in plan.rates.items() if kind not in {"bit rot", "draining"}}
+    rates |= {"membership": random.choice((0.7, 1.5)), "renewal": random.choice((2.0, 6.0))}
+    tls = ("own", "tokens", "authority")[plan.seed // 16 % 3]
+    return msgspec.structs.replace(plan, clients=1, think_time=0.2, rates=rates, tls=tls)
 
 
 def _with_lock(plan: Plan) -> Plan:

@@ -25,7 +25,8 @@ from raftd.scheduler.promise import Promise
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import Disk, DiskFull
-from tests.simulation.host import Host
+from raftd.transport.trust import Certified
+from tests.simulation.host import NOON, Host
 from tests.simulation.machine import Machine
 from tests.simulation.network import Port
 from tests.simulation.shadow import Attempt, Durable, ShadowLog
@@ -37,8 +38,6 @@ if TYPE_CHECKING:
     from tests.simulation.world import World
 
 T = TypeVar("T")
-NOON = 1_763_900_000.0
-"""What wall clocks show at the beginning."""
 
 own_name: ContextVar[str] = ContextVar("own_name", default="")
 """Of the node that a task belongs to."""
@@ -89,6 +88,8 @@ class Process:
         """It ends cleanly."""
         self.log: ShadowLog = host.durable.log.copy()
         self.port = Port(self, world.network)
+        if world.plan.tls:
+            self.port.shown = Certified(host.name, host.keys.keyring.certificate)
         self._scope = trio.CancelScope()
         self._asked: dict[Promise[Any], None] = {}
         machine.watch = self._applied
@@ -123,7 +124,8 @@ class Process:
                         self.port,
                         world.plan.node_settings,
                         dice=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
-                        wall_clock=lambda: NOON + world.now,
+                        wall_clock=lambda: NOON + world.now + self.host.wall_offset,
+                        keys=self.host.keys,
                         state_trace=world.state_trace,
                     )
                     self._watch()

@@ -50,6 +50,7 @@ async def _catch_up(world: World) -> None:
     probe.stopped = True
     while world.now < end and _unsettled(world):
         world.operators.undrain()
+        await world.keys.refresh()
         await trio.sleep(0.25)
     problem = _unsettled(world)
     if probe.answered < 3:
@@ -64,6 +65,8 @@ def _unsettled(world: World) -> str:
     members = world.initial if leading is None else leading.state.configuration
     if members.is_joint or members.promotions:
         return f"the members are still being changed: {members}"
+    if late := world.keys.unsettled(members):
+        return f"{', '.join(late)} has not joined, or still renews its key"
     live = [host for host in world.insiders() if not host.excluded]
     for host in live:
         if host.process is not None and (wrong := host.process.node.core.health.wrong_state):

@@ -61,7 +61,9 @@ SETTINGS: dict[Story, Settings] = {}
 def play(story: Story, seed: int = 0) -> World:
     """Return a world whose `run` plays the story. The seed chooses the leader and the delays."""
     settings = SETTINGS.get(story, PLAN.settings)
-    world = World(msgspec.structs.replace(PLAN, seed=seed, settings=settings))
+    world = World(
+        msgspec.structs.replace(PLAN, seed=seed, tls=getattr(story, "tls", ""), settings=settings)
+    )
     world.script = partial(story, Stage(world))
     return world
 

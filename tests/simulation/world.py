@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.raft.configuration import Configuration
 from tests.history import Operation
 from tests.linearizability import Undecided, check
 from tests.simulation import virtual_time
@@ -24,6 +23,7 @@ from tests.simulation.checker import Checker
 from tests.simulation.clients import Client
 from tests.simulation.host import Host
 from tests.simulation.hosts import Hosts
+from tests.simulation.keys import Keys
 from tests.simulation.locks import Locks
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.network import Network
@@ -66,10 +66,11 @@ class World:
         self.plan = plan
         self.trace = Trace(echo=echo)
         self.random = Random(f"world {plan.seed}")
-        addresses = {name: f"tcp://{name}:1" for name in plan.names}
-        self.initial = Configuration(plan.names, addresses=addresses)
+        self.keys = Keys(self)
+        self.initial = self.keys.initial
         self.nodes = {
-            name: Host(name, str(plan.seed), self.initial, plan.disk_latency) for name in plan.names
+            name: Host(name, str(plan.seed), self.initial, plan.disk_latency)
+            for name in self.initial.voters
         }
         self.state_trace = state_trace
         if state_trace is not None:
@@ -196,6 +197,7 @@ class World:
         plan = self.plan
         for action in self.at_start:
             action()
+        self.keys.start()
         for host in self.nodes.values():
             host.files.short = plan.short_operations
             self.after(self.random.uniform(0.0, 0.1), self.hosts.start, host)
@@ -203,11 +205,16 @@ class World:
             self.nursery.start_soon(client.run)
         self.locks.start(self.nursery)
         self.accounts.start(self.nursery)
-        self.nemesis.start()
-        if "membership" in plan.rates:
+        if "membership" in plan.rates or plan.tls:
             self.operators.look_for_members()
+        while plan.rates and len(self.nodes) < 2:  # noqa: ASYNC110 - a partition needs two hosts
+            await trio.sleep(0.05)
+        self.nemesis.start()
         await self.script()
         self._heal()
+        if plan.tls:
+            await self.keys.demand_election()
+            self._heal()
         await trio.sleep(plan.settings.election_timeout[1])
         for client in self.clients:
             client.stopped = True

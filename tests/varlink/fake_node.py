@@ -88,6 +88,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.name = "node1"
         self.feature_level = 2
+        self.has_own_keys = False
         self._tables = KeyValueTables()
         self._cursor = sqlite3.connect(
             ":memory:", isolation_level=None, check_same_thread=False

@@ -16,13 +16,13 @@ from raftd.raft import changes, membership, quorum
 from raftd.raft.changes import (
     AddMember,
     Change,
-    ChangeRefused,
-    NothingToDo,
     PromoteMember,
+    RemoveMember,
     ReplaceMember,
     SetAddress,
 )
 from raftd.raft.configuration import Configuration
+from raftd.raft.refusals import ChangeRefused, NothingToDo
 from raftd.raft.view import View
 from raftd.wire import address
 
@@ -59,7 +59,8 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
         return answers(name) and name != moving
 
     after = _quorum(new, will_answer)
-    report = msgspec.structs.replace(report, after=after, warnings=_warnings(change, before, after))
+    warnings = _warnings(change, before, after) + _about_keys(change, new, will_answer)
+    report = msgspec.structs.replace(report, after=after, warnings=warnings)
     if len(after.answering) < after.quorum:
         reason = _no_quorum_left(change, after)
         return msgspec.structs.replace(report, refused=reason, forcible=True)
@@ -111,6 +112,19 @@ def _no_quorum_left(change: Change, after: QuorumReport) -> str:
     if isinstance(change, SetAddress):
         text += f", if {change.name} cannot be reached at {change.address}"
     return text
+
+
+def _about_keys(
+    change: Change, new: Configuration, answers: Callable[[str], bool]
+) -> tuple[str, ...]:
+    """What it means that members with their own keys do not answer."""
+    silent = [name for name in new.joined if name in new.keys and not answers(name)]
+    if isinstance(change, RemoveMember):
+        return tuple(f"{name} trusts {change.name} until it has caught up" for name in silent)
+    voters = [name for name in silent if name in new.voters]
+    if voters and _new_voter(change) in new.voters:
+        return (f"the promotion waits for {', '.join(voters)}, which must be started or removed",)
+    return ()
 
 
 def _warnings(change: Change, before: QuorumReport, after: QuorumReport) -> tuple[str, ...]:

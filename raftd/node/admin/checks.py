@@ -77,10 +77,12 @@ class Checks:
         """Propose the highest common level, if it is new. Returns whether all members answered."""
         answering = {name for name, each in self._state.progress.items() if each.answers}
         before, self._answering = self._answering, answering
-        if answering == before and len(answering) < len(self._state.progress):
+        # A host that has not used its token does not count: it cannot join if it is older.
+        silent = self._state.progress.keys() - answering
+        if answering == before and silent & set(self._state.configuration.joined):
             return False
         reports = await self._ask_all()
-        if not reports.keys() >= set(self._state.configuration.members):
+        if not reports.keys() >= set(self._state.configuration.joined):
             return False
         supported = min(report.supports for report in reports.values())
         if context_of(self._machine).level < supported:
@@ -138,7 +140,7 @@ class Checks:
         if differing - self._differing:
             self._differing = differing
             self._propose(EntryType.CHECK, check_payload(index, value, of=TABLES))
-        if hashes.keys() >= set(self._state.configuration.members):
+        if hashes.keys() >= set(self._state.configuration.joined):
             self._compared = index
 
     def _agreed(self, index: int, hashes: dict[str, int]) -> int | None:

@@ -16,7 +16,7 @@ import trio
 
 from raftd.config import revocation, settings
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
-from raftd.node.admin import transfers
+from raftd.node.admin import key_rules, transfers
 from raftd.node.admin.assessment import assess
 from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
@@ -27,7 +27,6 @@ from raftd.raft import raft as algorithm
 from raftd.raft.changes import (
     AddMember,
     Change,
-    ChangeRefused,
     DemoteMember,
     PromoteMember,
     RemoveMember,
@@ -36,10 +35,14 @@ from raftd.raft.changes import (
     SetAddress,
 )
 from raftd.raft.configuration import Configuration
+from raftd.raft.key_changes import KeyChange, NewToken, RenewKeys, SetCertificates, UseToken
 from raftd.raft.raft import NotLeader
+from raftd.raft.refusals import ChangeRefused
 from raftd.raft.state import Role
 from raftd.raft.view import View
 from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
+from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import MembersRequest, MembersResponse
 
 RETRY_INTERVAL = 0.1
@@ -63,6 +66,10 @@ class Members:
         would be unsafe, the report says so.
         """
         change = checked(change)
+        if isinstance(change, KeyChange) and self._peers.trusted.roster is None:
+            level = context_of(self._core.machine).level
+            if (too_early := features.refusal(features.RELEASE_0_2, level)) is not None:
+                raise Refused(too_early)
         deadline = trio.current_time() + timeout
         while True:
             try:
@@ -108,6 +115,11 @@ class Members:
         """Wait for an entry after `before` that began this change, and until the change is
         complete. Returns the entry's index."""
         state = self._state
+        if change == RemoveMember(state.name) and self._peers.trusted.roster is not None:
+            # The others lock this node out, so its log does not show the end.
+            while not state.is_removed:  # noqa: ASYNC110 - a rare case, for a few seconds
+                await trio.sleep(RETRY_INTERVAL)
+            return self._core.disk.standing.removed_at or state.commit_index
         while True:
             for (_, old), (index, new) in pairwise(state.configurations):
                 if index > before and _begins(change, old, index, new):
@@ -136,9 +148,8 @@ class Members:
             await self._its_turn(state)
         if state.role is not Role.LEADER:
             raise NoQuorum("this node no longer leads")
-        if isinstance(change, AddMember | ReplaceMember):
-            self._demand_address(state)
-        report = assess(state, trio.current_time(), change)
+        change = key_rules.stamped(change, int(self._core.wall_clock() * 1000))
+        report = self._assess(change)
         if dry_run or _is_refused(report, force):
             return report
         try:
@@ -161,6 +172,18 @@ class Members:
                 timeout = self._core.settings.raft.election_timeout[1]
                 await transfers.hand_over(self._core, None, timeout)
         return self._done(report, change, index)
+
+    def _assess(self, change: Change) -> ChangeReport:
+        """Raises Refused, Busy."""
+        state = self._state
+        if isinstance(change, AddMember | ReplaceMember):
+            self._demand_address(state)
+        if isinstance(change, KeyChange) and (reason := membership.under_way(state)):
+            raise Busy(reason)
+        report = assess(state, trio.current_time(), change)
+        if reason := key_rules.refusal(state.configuration, change, self._peers.trusted.store):
+            return msgspec.structs.replace(report, refused=reason, forcible=False, already=False)
+        return report
 
     def _demand_address(self, state: View) -> None:
         """Raises Refused if others cannot connect to this node. It may have been alone so far."""
@@ -196,7 +219,7 @@ class Members:
     def _done(self, report: ChangeReport, change: Change, index: int) -> ChangeReport:
         members = self._state.configuration
         join = ""
-        if isinstance(change, AddMember | ReplaceMember):
+        if isinstance(change, AddMember | ReplaceMember) and not members.keys:
             join = f"{self._core.disk.identity.cluster_id.hex()}:{index}"
         return msgspec.structs.replace(
             report, refused=None, index=index, join=join, addresses=dict(members.addresses)
@@ -211,6 +234,8 @@ def _begins(change: Change, old: Configuration, index: int, new: Configuration) 
     """Whether `new`, in the entry `index`, is the first step of this change from `old`."""
     if old.is_joint:
         return False
+    if (token := key_rules.token_of(change)) is not None:  # the leader has changed its time
+        return any(each.token and each.token.hash == token.hash for each in new.keys.values())
     try:
         return new == changes.first_step(old, changes.target(old, change, index))
     except ChangeRefused:
@@ -230,11 +255,11 @@ def checked(change: Change) -> Change:
             case AddMember():
                 settings.name(change.name)
                 address = settings.dialable_url(change.address)
-                return AddMember(change.name, address, change.voter)
+                return AddMember(change.name, address, change.voter, change.token)
             case ReplaceMember():
                 settings.name(change.by)
                 address = settings.dialable_url(change.address)
-                return ReplaceMember(change.name, change.by, address)
+                return ReplaceMember(change.name, change.by, address, change.token)
             case SetAddress():
                 return SetAddress(change.name, settings.dialable_url(change.address))
             case RevokeCertificates(revoked) if len(revoked) > revocation.MAX_BYTES:
@@ -242,6 +267,8 @@ def checked(change: Change) -> Change:
                     f"the list has {len(revoked)} bytes; it may have {revocation.MAX_BYTES}"
                 )
             case PromoteMember() | DemoteMember() | RemoveMember() | RevokeCertificates():
+                return change
+            case NewToken() | UseToken() | SetCertificates() | RenewKeys():
                 return change
     except settings.Wrong as wrong:
         raise Refused(str(wrong)) from wrong

@@ -42,6 +42,8 @@ class Contacts:
         self._latest: tuple[int, Configuration] | None = None
         self._since: Mapping[str, int] = {}
         self._is_open = True
+        self._trusted = peers.trusted
+        self._roster = peers.trusted.roster
         self._changed = trio.Event()
         self._logged = core.state.committed_configuration
         # This must come before the first connection, although the list may not be committed yet.
@@ -53,15 +55,19 @@ class Contacts:
         """Use the current members. This is cheap if nothing has changed."""
         state = self._state
         latest = state.configurations[-1]
-        if latest is self._latest and not self._is_open:
+        if latest is self._latest and not self._is_open and self._roster is self._trusted.roster:
             return
         self._latest = latest
         self._is_open = latest[0] > state.commit_index
         self._log_members(state.committed_configuration)
         self._peers.refuse_revoked(state.committed_configuration.revoked)
+        self._trusted.update()
+        self._roster = self._trusted.roster
         wanted = dict(self._configured) if not latest[1].members else {}
         for _, members in [(0, state.committed_configuration), *self._uncommitted()]:
             wanted.update(self._addresses_of(members))
+        if self._roster is not None and self._roster.index > latest[0]:
+            wanted.update(self._addresses_of(self._roster.members))
         since = latest[1].since
         for name in [name for name in self.addresses if name not in wanted]:
             self._peers.forget(name)
@@ -77,7 +83,9 @@ class Contacts:
         """Log the new voters as soon as they are committed."""
         if members.is_joint or members == self._logged:
             return
-        self._logged = members
+        before, self._logged = self._logged, members
+        if members.keys and describe(members) == describe(before):
+            return
         about = events.fields("member-changed", index=self._state.commit_index)
         log.info("the voters are now %s", describe(members), extra=about)
 
@@ -90,7 +98,7 @@ class Contacts:
         if members == self._initial:
             found.update(self._configured)
         own = self._state.name
-        return {name: found[name] for name in members.members if name != own and name in found}
+        return {name: found[name] for name in members.joined if name != own and name in found}
 
     async def run(self) -> None:
         """Ask new members for their ids and, without a leader, all whether this one is a member."""

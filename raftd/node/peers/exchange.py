@@ -19,6 +19,7 @@ from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Certified
+from raftd.wire.client_messages import RosterRequest, RosterResponse
 
 log = logging.getLogger("raftd.raft")
 
@@ -100,6 +101,8 @@ class Exchange:
             return self._answer_request(sender, message)
         if isinstance(message, Response):
             return Promise.done(None)
+        if isinstance(message, RosterRequest):
+            return Promise.done(RosterResponse(self._peers.trusted.roster))
         answer: Promise[AnyMessage | None] = Promise()
         self._answers.answer(sender, message).when_done(
             partial(_answer_for_client, answer, message)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Protocol
 
 import msgspec
 import trio
@@ -17,6 +16,8 @@ from raftd.config.credentials import CredentialsError
 from raftd.errors import Refused
 from raftd.journal import events
 from raftd.node.core import Core
+from raftd.node.keys.keyring import KeyStore
+from raftd.node.keys.trusted import Trusted
 from raftd.node.peers.admission import (
     Admission,
     NotAdmitted,
@@ -25,6 +26,7 @@ from raftd.node.peers.admission import (
     Replaced,
     Unknown,
 )
+from raftd.node.peers.network import Network
 from raftd.node.peers.tracing import trace
 from raftd.node.peers.versions import Versions
 from raftd.raft.messages import Message
@@ -45,31 +47,6 @@ Handler = Callable[[str, AnyMessage], Promise[AnyMessage | None]]
 log = logging.getLogger("raftd.transport")
 
 
-class Network(Protocol):
-    """The methods of `raftd.transport.transport.Transport` that a node uses."""
-
-    async def serve(
-        self,
-        handler: Callable[[bytes, Certified | None], Promise[bytes | None]],
-        *,
-        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
-    ) -> None: ...
-
-    def call(
-        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
-    ) -> Promise[bytes]: ...
-
-    def set_peer(self, name: str, address: str) -> None: ...
-
-    def remove_peer(self, name: str) -> None: ...
-
-    def trouble_with(self, name: str) -> str | None: ...
-
-    def refuse_revoked(self, revoked: str) -> None: ...
-
-    async def check_revoked(self, revoked: str) -> None: ...
-
-
 class PeerRefused(Exception):
     """The peer answers, but refuses this node. The text is its reason."""
 
@@ -77,7 +54,8 @@ class PeerRefused(Exception):
 class Peers:
     """`call` sends a message and returns the answer; `handle` answers the messages of others."""
 
-    def __init__(self, core: Core, network: Network) -> None:
+    def __init__(self, core: Core, network: Network, keys: KeyStore) -> None:
+        self.trusted = Trusted(core, keys, network)
         self._network = network
         self._raft = core.raft
         self._state = core.state
@@ -109,6 +87,11 @@ class Peers:
 
     def trouble_with(self, name: str) -> str | None:
         """Return why this node cannot connect to the member, if that is known."""
+        if not self._state.configuration.has_joined(name):
+            return (
+                f"has not joined: run `raftd join` there; `raftctl members token {name}` prints a"
+                " new token"
+            )
         return self._network.trouble_with(name)
 
     def refuse_revoked(self, revoked: str) -> None:
@@ -145,7 +128,9 @@ class Peers:
                 answer.fail(Unreachable(str(error)))
             else:
                 trace("from", peer, envelope.message)
-                if self._is_known(envelope, peer):
+                if not self.trusted.vouches_for_answer(peer, envelope):
+                    answer.fail(Unreachable(f"{peer} shows the certificate of another member"))
+                elif self._is_known(envelope, peer):
                     self.refused_by.pop(peer, None)
                     answer.set(envelope.message)
                 else:
@@ -188,7 +173,7 @@ class Peers:
             raise Unreachable(f"no disk space to save the identity of {peer}") from error
         if isinstance(envelope.message, RefusedResponse):
             self._refused_by(peer, envelope.message.reason)
-            await self._note_removal(envelope.message.removed_at)
+            await self.note_removal(envelope.message.removed_at)
             raise PeerRefused(envelope.message.reason)
         self.refused_by.pop(peer, None)
         return envelope.message
@@ -211,6 +196,9 @@ class Peers:
             )
             return Promise.done(None)
         trace("from", envelope.sender, envelope.message)
+        if not self.trusted.vouches(certified, envelope):
+            self._refuse(None, f"a node without its certificate claims to be {envelope.sender}")
+            return Promise.done(None)
         if self._is_known(envelope, envelope.sender):
             return self._answer(envelope, handler)
         return self._scheduler.in_task(self._check_and_answer, envelope, handler)
@@ -283,9 +271,9 @@ class Peers:
     async def _other_id_expected(self, peer: str, error: OtherIdExpected) -> None:
         self._refused_by(peer, str(error))
         if isinstance(error, Replaced):
-            await self._note_removal(error.since)
+            await self.note_removal(error.since)
 
-    async def _note_removal(self, removed_at: int) -> None:
+    async def note_removal(self, removed_at: int) -> None:
         """Save that this node was removed, so that it still knows after a restart."""
         if removed_at == 0 or removed_at < self._disk.identity.membership_index:
             return

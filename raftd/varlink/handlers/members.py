@@ -47,12 +47,7 @@ class Members:
             )
         except NoSuchMember:
             raise CallError(f"{NODE}.NoSuchMember", {"name": name}) from None
-        members = {
-            key: value
-            for key, value in msgspec.structs.asdict(report).items()
-            if key not in {"join", "addresses"}
-        }
-        return {"report": {**members, "configuration_file": file}}
+        return {"report": as_change(report, file)}
 
     async def revoke_certificates(self, call: Call, revoked: str, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
@@ -80,6 +75,13 @@ class Members:
         except NoSuchMember:
             raise CallError(f"{NODE}.NoSuchMember", {"name": name or ""}) from None
         return {"name": who}
+
+
+def as_change(report: msgspec.Struct, file: str | None) -> Reply:
+    """The interface's type Change."""
+    fields = msgspec.structs.asdict(report)
+    del fields["join"], fields["addresses"]
+    return {**fields, "configuration_file": file}
 
 
 def _change(

@@ -1,0 +1,163 @@
+"""A certificate authority in a directory: `create`, `issue` and `revoke`.
+
+The calls block, and raise CredentialsError or OSError. The files are:
+
+    ca.pem, ca.key          the authority
+    ca.issued               openssl's database of everything that it has signed: see `revoke`
+    NAME.pem, NAME.key      the certificate and the key of the node NAME
+    crl.pem                 the list of revoked certificates, if there are any
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import pwd
+import secrets
+import shutil
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from raftd.config import credentials, openssl
+from raftd.config.credentials import CredentialsError
+
+AUTHORITY_DAYS = 7300
+NODE_DAYS = 3650
+BACKDATED_S = 86_400
+"""Certificates are valid from this long ago, so that hosts with a slow clock accept them."""
+NAME = "ca"
+_FORM = """\
+[req]
+distinguished_name = name
+prompt = no
+[name]
+CN = {name}
+[issuing]
+database = issued
+unique_subject = no
+new_certs_dir = .
+serial = serial
+default_md = sha256
+policy = any_name
+[any_name]
+commonName = supplied
+[authority]
+basicConstraints = critical, CA:TRUE, pathlen:0
+keyUsage = critical, keyCertSign, cRLSign
+subjectKeyIdentifier = hash
+[node]
+basicConstraints = critical, CA:FALSE
+keyUsage = critical, digitalSignature
+extendedKeyUsage = serverAuth, clientAuth
+subjectAltName = {kind}:{name}
+subjectKeyIdentifier = hash
+authorityKeyIdentifier = keyid
+"""
+
+
+class NotIssued(CredentialsError):
+    """The authority has made no certificate for this name."""
+
+
+def create(place: Path) -> None:
+    _make(place, NAME, "authority", AUTHORITY_DAYS, "-selfsign", "-keyfile", "key")
+
+
+def issue(place: Path, name: str, days: int) -> None:
+    """Make a key and a certificate for `name`, which must be a valid name of a node."""
+    _make(place, name, "node", days, *_signer(place))
+
+
+def _signer(place: Path) -> tuple[str, ...]:
+    return "-cert", str(place / "ca.pem"), "-keyfile", str(place / "ca.key")
+
+
+def _make(place: Path, name: str, kind: str, days: int, *signer: str) -> None:
+    """Write `place`/`name`.pem and .key. The key of a node belongs to the user of the package's
+    nodes, if there is one."""
+    times = ("-startdate", _time(-BACKDATED_S), "-enddate", _time(days * 86_400))
+    # nng applies a list of revoked certificates to all authorities with the same name.
+    subject = name if name != NAME else f"{name}-{secrets.token_hex(8)}"
+    with _scratch(place, subject) as scratch:
+        wanted = "req -new -config form"
+        openssl.run(
+            *wanted.split(),
+            *openssl.NEW_KEY,
+            "-keyout",
+            "key",
+            "-out",
+            "request",
+            directory=scratch,
+        )
+        sign = f"ca -batch -notext -config form -name issuing -create_serial -extensions {kind}"
+        openssl.run(
+            *sign.split(), *times, *signer, "-in", "request", "-out", "pem", directory=scratch
+        )
+        for file, mode in (("pem", 0o644), ("key", 0o600)):
+            (scratch / file).chmod(mode)
+        if name != NAME and os.geteuid() == 0:
+            with contextlib.suppress(KeyError):  # no package here
+                os.chown(scratch / "key", pwd.getpwnam(credentials.SERVICE_USER).pw_uid, 0)
+                (scratch / "key").chmod(0o400)
+        # The database first: a certificate that is not in it cannot be revoked.
+        (scratch / "issued").replace(place / "ca.issued")
+        for suffix in ("key", "pem"):
+            (scratch / suffix).replace(place / f"{name}.{suffix}")
+
+
+def revoke(place: Path, names: tuple[str, ...]) -> None:
+    """Mark the certificates of `names` as revoked in openssl's database, and write the new list.
+
+    A line of the database has these fields, separated by tabs: V (valid) or R (revoked), end, time
+    of revocation, serial number, file, subject.
+    """
+    database = place / "ca.issued"
+    lines = [line.split("\t") for line in database.read_text().splitlines()]
+    for name in names:
+        found = [line for line in lines if line[5] == f"/CN={name}"]
+        if not found:
+            raise NotIssued(f"{database}: no certificate was made for {name} with this authority")
+        for line in found:
+            if line[0] == "V":
+                line[0], line[2] = "R", _time(-BACKDATED_S)[2:]
+    with _scratch(place, NAME) as scratch:
+        (scratch / "issued").write_text("".join("\t".join(line) + "\n" for line in lines))
+        # The list never expires: with an expired one, nodes reject everybody.
+        times = ("-crl_lastupdate", _time(-BACKDATED_S), "-crl_nextupdate", "99991231235959Z")
+        listing = "ca -gencrl -config form -name issuing -out list"
+        openssl.run(*listing.split(), *times, *_signer(place), directory=scratch)
+        (scratch / "issued").replace(database)
+        (scratch / "list").replace(place / "crl.pem")
+    for name in names:
+        for suffix in ("pem", "key"):
+            (place / f"{name}.{suffix}").unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _scratch(place: Path, name: str) -> Iterator[Path]:
+    """A directory for openssl, with its configuration for `name` and a copy of its database."""
+    with tempfile.TemporaryDirectory(dir=place, prefix=".new-") as directory:
+        scratch = Path(directory)
+        form = _FORM.format(name=name, kind="IP" if _is_ip(name) else "DNS")
+        (scratch / "form").write_text(form)
+        (scratch / "issued").touch()
+        with contextlib.suppress(FileNotFoundError):
+            shutil.copyfile(place / "ca.issued", scratch / "issued")
+        yield scratch
+
+
+def _time(seconds: int) -> str:
+    """The time that many seconds from now, as openssl reads it."""
+    return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds))
+
+
+def _is_ip(name: str) -> bool:
+    """A name that looks like an address is compared as one (RFC 6125, 1.7.2)."""
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return False
+    return True

@@ -1,0 +1,35 @@
+"""How a node with its own key starts: `load` and `initial`."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftd.config.config import Config
+from raftd.config.credentials import CredentialsError
+from raftd.node.keys.keyring import KeyStore
+from raftd.raft.configuration import Configuration
+
+
+def load(config: Config) -> tuple[Config, KeyStore]:
+    """Read the node's keys. The returned configuration has no [tls] if no member needs the
+    authority any more. Raises CredentialsError, StorageError."""
+    store = KeyStore(config.data_dir)
+    keyring = store.load()
+    if keyring.roster is None:
+        if config.own_keys:
+            raise CredentialsError(
+                f"{store.path}: this node has no key; on another member, remove {config.name} and"
+                f" add it again; then delete {config.data_dir} and run `raftd join`"
+            )
+    elif keyring.key is not None and not keyring.roster.members.with_authority:
+        config = msgspec.structs.replace(config, tls=None)
+    return config, store
+
+
+def initial(store: KeyStore) -> Configuration | None:
+    """The members of a new data directory, or None if the node does not have its own key. Only the
+    first host knows them: `raftd init --tokens` has saved them as a roster with index 0."""
+    roster = store.keyring.roster
+    if roster is None:
+        return None
+    return roster.members if roster.index == 0 else Configuration(())

@@ -1,0 +1,50 @@
+"""`Network`: what a node needs from its transport. Tests have simulated ones."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+import trio
+
+from raftd.scheduler.promise import Promise
+from raftd.transport.trust import Certified, OwnKey, Trust
+
+
+class Network(Protocol):
+    """The methods of `raftd.transport.transport.Transport` that a node uses."""
+
+    async def serve(
+        self,
+        handler: Callable[[bytes, Certified | None], Promise[bytes | None]],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None: ...
+
+    def call(
+        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
+    ) -> Promise[bytes]: ...
+
+    def set_peer(self, name: str, address: str) -> None: ...
+
+    def remove_peer(self, name: str) -> None: ...
+
+    def trouble_with(self, name: str) -> str | None: ...
+
+    def refuse_revoked(self, revoked: str) -> None: ...
+
+    async def check_revoked(self, revoked: str) -> None: ...
+
+    # ---- only if the members have their own keys
+
+    def set_trust(self, trust: Trust) -> None: ...
+
+    def use_key(self, key: OwnKey, /) -> None: ...
+
+    def certified(self, name: str) -> Certified | None: ...
+
+    def is_refused_by(self, name: str) -> bool: ...
+
+    def answer_guests(self, handler: Callable[[bytes, str], Awaitable[bytes | None]]) -> None: ...
+
+    async def ask_as_guest(self, name: str, request: bytes) -> bytes: ...

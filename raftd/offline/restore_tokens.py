@@ -1,0 +1,36 @@
+"""`raftd restore` for members with their own keys: `prepare` finds this node and the others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raftd.config import say
+from raftd.config.config import Config
+from raftd.exit_status import ExitStatus
+from raftd.setup import hosts
+from raftd.setup.local_node import LocalNode
+from raftd.storage.backup import Backup
+
+
+def prepare(
+    config: Config | None, about: Backup, given: str | None
+) -> tuple[LocalNode, dict[str, str]]:
+    """This node, and the addresses of all members. Without a configuration, it is the member whose
+    address this host has. Changes nothing, and ends the process if there is no such member."""
+    words = [f"{name}={url}" for name, url in about.members.items() if "tcp://" in url]
+    members = hosts.members(words if given is None else given.split(","), encrypted=True)
+    file: Path | None = None
+    if config is None:
+        name = next((name for name, url in members.items() if hosts.is_here(url)), "")
+    else:
+        name, file = config.name, config.source
+        if given is None and name in members and config.own_keys:
+            members[name] = config.advertise  # it may have moved since the backup
+    if name not in members:
+        listed = ",".join(f"{name}={url}" for name, url in members.items())
+        say.fail(
+            f"{name or 'this host'} is not one of the members ({listed}); choose them with"
+            " --members NAME=ADDRESS,...",
+            ExitStatus.USAGE,
+        )
+    return LocalNode(name, members[name], file), members

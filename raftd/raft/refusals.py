@@ -1,0 +1,16 @@
+"""Why a change of the members is not made."""
+
+from __future__ import annotations
+
+
+class ChangeRefused(Exception):
+    """The change is not possible with the present members; the message says why."""
+
+
+class NothingToDo(ChangeRefused):
+    """The members are already as the change would make them."""
+
+
+def no_member(name: str) -> str:
+    """The message for a change that names somebody who is not a member."""
+    return f"there is no member {name}"

@@ -1,0 +1,38 @@
+"""`exit_statuses`: how a command ends if a file, the data directory or openssl fails."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftd.config import say
+from raftd.config.credentials import CredentialsError
+from raftd.exit_status import ExitStatus
+from raftd.storage.errors import EXIT_STATUSES, StorageError, is_full
+
+_MISTAKES = (
+    FileExistsError,
+    FileNotFoundError,
+    IsADirectoryError,
+    NotADirectoryError,
+    PermissionError,
+)
+"""Errors that the user has caused, with a wrong path for example. No disk has failed."""
+
+
+@contextmanager
+def exit_statuses() -> Iterator[None]:
+    """Report an error in one sentence, and end the process with the documented exit status."""
+    try:
+        yield
+    except (StorageError, CredentialsError) as error:
+        say.fail(str(error), EXIT_STATUSES.get(type(error), ExitStatus.FAILED))
+    except OSError as error:
+        where = f"{error.filename}: " if error.filename else ""
+        say.fail(f"{where}{error.strerror or error}", _status(error))
+
+
+def _status(error: OSError) -> ExitStatus:
+    if isinstance(error, _MISTAKES):
+        return ExitStatus.USAGE
+    return ExitStatus.TRY_AGAIN if is_full(error) else ExitStatus.IO_FAILED

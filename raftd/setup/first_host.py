@@ -1,0 +1,61 @@
+"""`raftd init --tokens`: `found` starts the first node, and returns tokens for the others."""
+
+from __future__ import annotations
+
+import time
+
+import click
+
+from raftd.client.errors import CallError
+from raftd.config import say
+from raftd.errors import CallFailed
+from raftd.exit_status import ExitStatus
+from raftd.node.keys import tokens
+from raftd.setup import hosts
+from raftd.setup.local_node import LocalNode
+from raftd.setup.output import say_tokens
+
+
+def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
+    """The first of `members` is on this host. A repetition makes new tokens."""
+    name, url = next(iter(members.items()))
+    node = LocalNode(name, url)
+    document, keyring = node.read()
+    if document is None:
+        node.demand_address("run this on the host that is named first, `raftd join` on the others")
+        if "members" in node.old and not node.old.get("own_keys") and not force:
+            say.fail(f"{node.file} is for another cluster; --force replaces it", ExitStatus.USAGE)
+        with node.keys() as store:
+            now_ms = time.time_ns() // 1_000_000
+            _, keyring, invited = tokens.found(name, store.new_key(name), members, now_ms)
+            store.save(keyring)
+        node.write_configuration({})
+        node.start()
+    elif keyring.key and document.initial.keys and document.initial.addresses == members:
+        node.start()
+        invited = _new_tokens(node, list(members)[1:])
+    else:
+        node.refuse_old_data()
+    if len(members) % 2 == 0:
+        say.warning(f"{len(members)} nodes tolerate no more failures than {len(members) - 1}")
+    for line in hosts.unknown(members):
+        say.warning(line)
+    say_tokens(invited)
+    return {"name": name, "configuration": str(node.file), "tokens": invited}
+
+
+def _new_tokens(node: LocalNode, names: list[str]) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for name in names:
+        try:
+            answer = node.call("NewToken", name=name)
+        except CallFailed as error:
+            if isinstance(error, CallError) and error.name.endswith(".NoSuchMember"):
+                click.echo(f"{name} was removed")
+                continue
+            say.fail(f"{node.name} cannot make a token for {name}: {error}", ExitStatus.TRY_AGAIN)
+        if answer["joined"]:
+            click.echo(f"{name} has joined")
+        else:
+            found[name] = answer["token"]
+    return found

@@ -1,0 +1,185 @@
+"""`LocalNode`: configuration, data directory and unit of a node that gets its own key on this host.
+
+If something is wrong, its methods say what and end the process, or raise what
+raftd.setup.failures reports.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any, NoReturn
+
+import click
+import trio
+
+from raftd.client.blocking import BlockingConnection
+from raftd.client.protocol import NODE
+from raftd.config import join, places, say
+from raftd.config.config import Config, ConfigError, from_settings
+from raftd.exit_status import ExitStatus
+from raftd.node.keys.keyring import Keyring, KeyStore
+from raftd.setup import hosts, new_file
+from raftd.storage.directory import Directory, NodeDocument, node_in
+from raftd.storage.files import REAL_FILES
+from raftd.transport.errors import CannotListen
+from raftd.transport.listening import check_listen
+from raftd.wire import address
+
+_HEADER = """\
+# All settings: raftd.toml(5). The key of this node is in its data directory. Change the members
+# with `raftctl members`.
+"""
+_OF_ANOTHER_CLUSTER = {"join", "members", "advertise", "cluster", "tls", "allow_plaintext"}
+
+
+class LocalNode:
+    """Settings in an existing file, such as data_dir and listen, are kept. `old` has them."""
+
+    def __init__(self, name: str, url: str, file: Path | None = None) -> None:
+        self.name = name
+        self.file = file or places.configuration_directory() / f"{name}.toml"
+        self.old = _read(self.file)
+        kept = {key: value for key, value in self.old.items() if key not in _OF_ANOTHER_CLUSTER}
+        if str(kept.get("listen")).startswith("tcp://"):
+            kept["listen"] = f"tls+{kept['listen']}"
+        self._settings = kept | {"name": name, "own_keys": True, "members": {name: url}}
+        try:
+            self.config: Config = from_settings(self.file, self._settings)
+        except ConfigError as error:
+            say.fail(str(error), ExitStatus.CONFIGURATION)
+        self._unit = f"raftd@{name}"
+
+    def write_configuration(self, more: Mapping[str, object]) -> None:
+        """`more` are further settings. A name such as "limits.history_days" has its table."""
+        settings = dict(self._settings)
+        for name, value in more.items():
+            table, dot, key = name.partition(".")
+            settings[table] = {**settings.get(table, {}), key: value} if dot else value
+        if settings != self.old:
+            new_file.write(self.file, _toml(settings), force=True, check_data=False)
+        new_file.remove_trial()
+
+    def demand_address(self, advice: str) -> None:
+        """This must be the right host, and the port must be free."""
+        url = self.config.advertise
+        if "listen" not in self.old and not hosts.is_here(url):
+            for unknown in hosts.unknown({self.name: url}):
+                say.fail(unknown, ExitStatus.USAGE)
+            host = address.parse(url).host
+            say.fail(
+                f"{self.name} is at {host}, which is not this host; {advice}", ExitStatus.USAGE
+            )
+        try:
+            trio.run(check_listen, self.config.listen)
+        except CannotListen as error:
+            say.fail(str(error), ExitStatus.TRY_AGAIN)
+
+    # ---- the data directory
+
+    def read(self) -> tuple[NodeDocument | None, Keyring]:
+        """What is there, also while the node runs. No document: it has never been started."""
+        directory = self.config.data_dir
+        with _as_owner(directory):
+            return node_in(REAL_FILES, directory), KeyStore(directory).load()
+
+    @contextmanager
+    def keys(self) -> Iterator[KeyStore]:
+        """Lock the directory, to change the keys. Raises DirectoryLocked if the node runs."""
+        directory = self.config.data_dir
+        with _as_owner(directory), closing(Directory(REAL_FILES, directory)):
+            store = KeyStore(directory)
+            store.load()
+            yield store
+
+    def refuse_old_data(self) -> NoReturn:
+        directory = shlex.quote(str(self.config.data_dir))
+        say.fail(
+            f"an earlier {self.name} has data in {directory}; if nobody needs it, run `systemctl"
+            f" stop {self._unit}; rm -r {directory}`, and then this command again",
+            ExitStatus.USAGE,
+        )
+
+    # ---- the daemon
+
+    def start(self) -> bool:
+        """Enable and start the unit. If there is none, say what to do and return False."""
+        if not self._has_unit():
+            click.echo(f"Start the node:  raftd run --config {shlex.quote(str(self.file))}")
+            return False
+        self._demand("enable", "--now")
+        click.echo(f"{self._unit}  enabled and started")
+        return True
+
+    def stop(self) -> None:
+        if self._has_unit():
+            self._demand("stop")
+
+    def call(self, method: str, **parameters: object) -> dict[str, Any]:
+        """Raises CallFailed."""
+        with closing(BlockingConnection(self.config.socket, timeout=10)) as client:
+            return client.call(f"{NODE}.{method}", parameters)
+
+    def _has_unit(self) -> bool:
+        return (
+            self.file.parent == Path("/etc/raftd")
+            and Path("/run/systemd/system").is_dir()  # sd_booted(3)
+            and self._systemctl("cat").returncode == 0
+        )
+
+    def _demand(self, *words: str) -> None:
+        done = self._systemctl(*words)
+        if done.returncode != 0:
+            say.fail(
+                f"{done.stderr.strip()}\nSee `journalctl -u {self._unit}`, then run this again",
+                ExitStatus.FAILED,
+            )
+
+    def _systemctl(self, *words: str) -> subprocess.CompletedProcess[str]:
+        command = ["systemctl", "--quiet", *words, f"{self._unit}.service"]
+        return subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
+
+
+@contextmanager
+def _as_owner(directory: Path) -> Iterator[None]:
+    """Root uses another user's directory only with that user's rights. A new one belongs to root
+    until systemd starts the unit, which gives it to the node's user."""
+    user, group, mask = os.geteuid(), os.getegid(), os.umask(0o022)
+    there = [each.stat() for each in (directory, *directory.parents) if each.exists()]
+    owner = next((each for each in there if each.st_uid != 0), None)
+    try:
+        if user == 0 and owner is not None:
+            os.setegid(owner.st_gid)
+            os.seteuid(owner.st_uid)
+        yield
+    finally:
+        os.seteuid(user)
+        os.setegid(group)
+        os.umask(mask)
+
+
+def _read(file: Path) -> dict[str, Any]:
+    if not file.is_file() or new_file.is_trial(file):
+        return {}
+    try:
+        return tomllib.loads(file.read_text(encoding="utf-8-sig"))
+    except (ValueError, RecursionError) as error:
+        say.fail(f"{file}: is not TOML: {error}; fix it or delete it", ExitStatus.CONFIGURATION)
+
+
+def _toml(settings: Mapping[str, Any]) -> str:
+    def lines(table: Mapping[str, object]) -> str:
+        return "".join(
+            f"{join.toml_key(key)} = {json.dumps(value, ensure_ascii=False)}\n"
+            for key, value in table.items()
+            if not isinstance(value, dict)
+        )
+
+    tables = [f"[{key}]\n{lines(each)}" for key, each in settings.items() if isinstance(each, dict)]
+    return "\n".join([_HEADER, lines(settings), *tables])

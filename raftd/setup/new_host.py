@@ -1,0 +1,162 @@
+"""The steps of `raftd join`: `join` returns when the leader has reached the new node.
+
+Each step can be repeated. The key is durable before a member hears of it, and the configuration is
+written last, so that systemd never starts a node that has not been admitted.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import NoReturn
+
+import click
+import msgspec
+import trio
+
+from raftd.config import say
+from raftd.config.join import Join
+from raftd.errors import CallFailed
+from raftd.exit_status import ExitStatus
+from raftd.node.keys.keyring import Keyring
+from raftd.raft.configuration import Roster
+from raftd.setup.local_node import LocalNode
+from raftd.state_machine import features
+from raftd.transport import guests
+from raftd.transport.errors import Unreachable, WrongCertificate
+from raftd.transport.trust import OwnKey
+from raftd.wire import address, joining
+from raftd.wire.joining import Invitation, JoinRefused, JoinRequest, JoinResponse
+
+LEADER_TIMEOUT = 20.0
+"""Seconds for the leader to reach the new node."""
+PROMOTION_TIMEOUT = 5.0
+"""Seconds for it to become a voter, so that `raftctl status` shows that right after this."""
+
+
+def join(invitation: Invitation) -> dict[str, object]:
+    name = invitation.name
+    node = LocalNode(name, invitation.address)
+    document, keyring = node.read()
+    if document is None:
+        node.demand_address("run `raftd join` there, or use the token for this host")
+        with node.keys() as store:
+            key = store.keyring.key or store.keyring.next_key
+            if key is None:
+                key = store.new_key(name)
+                store.save(Keyring(next_key=key))
+        answer = _ask(node, invitation, key, has_data=False)
+        with node.keys() as store:
+            store.save(Keyring(key, time.time_ns() // 1_000_000, roster=answer.roster))
+    elif keyring.key is not None and keyring.roster is not None:
+        answer = _ask(node, invitation, keyring.key, has_data=True)
+        _refresh(node, keyring.roster, answer.roster)
+    else:
+        node.refuse_old_data()
+    members = answer.roster.members
+    if document is None or not node.old:
+        more: dict[str, object] = {**answer.settings, "members": dict(members.addresses)}
+        if name in members.since:
+            more["join"] = str(Join(answer.cluster_id, members.since[name]))
+        node.write_configuration(more)
+    started = node.start()
+    if started:
+        _wait(node, answer.roster)
+    return {
+        "name": name,
+        "cluster_id": answer.cluster_id.hex(),
+        "configuration": str(node.file),
+        "started": started,
+    }
+
+
+def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool) -> JoinResponse:
+    """Ask one member after the other, until one has a final answer."""
+    request = joining.encode(
+        JoinRequest(node.name, invitation.secret, key.certificate, features.SUPPORTED, has_data)
+    )
+    reasons: list[str] = []
+    refusals: dict[str, str] = {}
+    for contact in invitation.contacts:
+        try:
+            data = trio.run(guests.ask, contact.address, contact.fingerprints, request)
+        except WrongCertificate:
+            reasons.append(
+                f"{contact.address} has another key than the token says; if the token is old, run"
+                f" `raftctl members token {node.name}` on a member"
+            )
+            continue
+        except Unreachable as error:
+            reasons.append(f"{contact.address}: {error}")
+            continue
+        match answer := joining.decode(data):
+            case JoinResponse():
+                return answer
+            case JoinRefused("old-data"):
+                node.refuse_old_data()
+            case JoinRefused("refused", reason):
+                say.fail(_printable(reason), ExitStatus.CONFIGURATION)
+            case JoinRefused(kind, reason):
+                refusals[kind] = _printable(reason)
+                reasons.append(f"{contact.address}: {refusals[kind]}")
+            case _:
+                reasons.append(f"{contact.address}: its answer cannot be read; upgrade this host")
+    return _give_up(node.name, refusals, reasons)
+
+
+def _give_up(name: str, refusals: dict[str, str], reasons: list[str]) -> NoReturn:
+    if refusals.keys() == {"unknown"}:
+        say.fail(refusals["unknown"], ExitStatus.CONFIGURATION)
+    advice = (
+        f"no member can admit {name} now; check `raftctl status` on one, and the firewall,"
+        " then run `raftd join` again with the same token"
+    )
+    say.fail("\n  ".join([advice, *reasons]), ExitStatus.TRY_AGAIN)
+
+
+def _refresh(node: LocalNode, old: Roster, new: Roster) -> None:
+    """Tell a member the certificates of the others, unless it knows them."""
+    if new.index <= old.index or new.members.keys == old.members.keys:
+        return
+    node.stop()
+    with node.keys() as store:
+        saved = store.keyring.roster
+        if saved is None or saved.index < new.index:
+            store.save(msgspec.structs.replace(store.keyring, roster=new))
+    click.echo(f"{node.name} now knows the certificates of {', '.join(new.members.joined)}")
+
+
+def _wait(node: LocalNode, roster: Roster) -> None:
+    members, name = roster.members, node.name
+    if _role(node, {"learner", "follower", "leader"}, LEADER_TIMEOUT) is None:
+        own = address.parse(node.config.advertise)
+        say.fail(
+            f"{name} is admitted and runs, but no leader reaches it; let the other hosts connect to"
+            f" TCP port {own.port} of {own.host}, and see `raftctl status` on one of them",
+            ExitStatus.TRY_AGAIN,
+        )
+    missing = [each for each in members.promotions if not members.has_joined(each)]
+    if name not in (*members.promotions, *members.voters):
+        click.echo(f"{name} has joined as a learner.")
+    elif missing and len(members.voters) == 1 == len(members.promotions) - len(missing):
+        click.echo(f"{name} has joined. It votes when {' or '.join(missing)} has joined, too.")
+    elif _role(node, {"follower", "leader"}, PROMOTION_TIMEOUT):
+        click.echo(f"{name} has joined as a voter.")
+    else:
+        click.echo(f"{name} has joined. `raftctl status` shows when it is a voter.")
+
+
+def _role(node: LocalNode, wanted: set[str], timeout: float) -> str | None:
+    """Wait until the node follows a leader in one of these roles."""
+    end = time.monotonic() + timeout
+    while time.monotonic() < end:
+        with suppress(CallFailed):
+            status = node.call("GetStatus")["status"]
+            if status.get("leader") and status["role"] in wanted and not status["joint"]:
+                return str(status["role"])
+        time.sleep(0.1)
+    return None
+
+
+def _printable(text: str) -> str:
+    return "".join(filter(str.isprintable, text))

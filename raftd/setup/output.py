@@ -1,0 +1,40 @@
+"""What the commands with tokens print: the option `-o json`, and `say_tokens`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import redirect_stdout
+
+import click
+
+from raftd.setup.failures import exit_statuses
+from raftd.wire import address, joining
+
+OUTPUT = click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["table", "json"], case_sensitive=False),
+    default="table",
+    help="Text for people (default), or one JSON object; the text then goes to standard error.",
+)
+
+
+def report(output: str, command: Callable[[], Mapping[str, object]]) -> None:
+    """Run a command that prints sentences and returns its result for programs."""
+    with exit_statuses(), redirect_stdout(sys.stderr if output == "json" else sys.stdout):
+        result = command()
+    if output == "json":
+        click.echo(json.dumps(result))
+
+
+def say_tokens(tokens: Mapping[str, str]) -> None:
+    for name, token in tokens.items():
+        host = address.parse(joining.read_token(token).address).host
+        click.echo(f"\nOn {host}, run `raftd join` and paste this token for {name}:\n\n{token}")
+    if tokens:
+        click.echo(
+            "\nA token works once, for an hour. Keep it secret: it makes its holder a member."
+            "\n`raftctl members token NAME` prints a new one."
+        )
