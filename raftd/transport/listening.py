@@ -48,6 +48,10 @@ class Listening:
         self._listeners: dict[str, Stop] = {}
         self._known: list[str] = []
 
+    @property
+    def is_waiting(self) -> bool:
+        return not self._listeners
+
     async def update(self) -> None:
         """Listen on the addresses that exist now. Raises CannotListen."""
         with trio.move_on_after(NAME_PATIENCE):
@@ -65,8 +69,8 @@ class Listening:
 
     async def keep(self) -> None:
         """Repeat `update` for as long as that can change anything."""
-        while self.address.is_name or not self._listeners:
-            await trio.sleep(NAME_INTERVAL if self._listeners else RETRY_INTERVAL)
+        while self.address.is_name or self.is_waiting:
+            await trio.sleep(RETRY_INTERVAL if self.is_waiting else NAME_INTERVAL)
             try:
                 await self.update()
             except CannotListen as error:
@@ -77,7 +81,7 @@ class Listening:
             self._listeners.popitem()[1]()
 
     def _problem(self) -> str | None:
-        if not self._listeners:
+        if self.is_waiting:
             missing = f"this host does not have the address {' or '.join(sorted(self._known))}"
             why = missing if self._known else self._host.unresolved
             return f"cannot listen on {self.address} yet: {why}; if that lasts, correct `listen`"

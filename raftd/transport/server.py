@@ -152,6 +152,11 @@ class Server:
         self._receivers: list[Receiver] = []
 
     @property
+    def is_waiting(self) -> bool:
+        """True while the host lacks the address."""
+        return self._listening is not None and self._listening.is_waiting
+
+    @property
     def problem(self) -> str | None:
         """Why other nodes cannot connect."""
         return None if self._listening is None or self.connections else self._listening.problem

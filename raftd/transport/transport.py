@@ -256,6 +256,9 @@ class Transport:
         known = self._peers.get(peer)
         if known is None:
             return Promise.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
+        if self._server is not None and self._server.is_waiting:
+            # Otherwise this node could become a leader that no follower can ask.
+            return Promise.failed(NotConnected("this node waits for its own address"))
         if known.under_way + len(request) >= MUCH:
             beside = self._beside.get(peer)
             if beside is None:  # connect now: soon the packets for it would wait, or be lost

@@ -189,14 +189,20 @@ async def test_a_node_listens_on_all_addresses_of_its_name_and_on_no_other(names
 
 
 @both_schemes
-async def test_a_node_waits_for_its_address(names, scheme, monkeypatch, caplog):
-    here, address = set(), f"{scheme}://127.0.0.3:{free_port()}"
+async def test_a_node_waits_for_its_address_and_calls_nobody_meanwhile(
+    names, scheme, monkeypatch, caplog
+):
+    here, address = {"127.0.0.1"}, f"{scheme}://127.0.0.3:{free_port()}"
     monkeypatch.setattr(listening, "_is_here", here.__contains__)
-    async with node(address) as server, node() as client:
+    async with node(address) as server, node(f"{scheme}://127.0.0.1:0") as client:
         assert "this host does not have the address 127.0.0.3" in server.warning
         await trio.sleep(0.05)
         assert caplog.messages == [server.warning]
+        assert await trouble(server, "a", client.address) is None
+        with pytest.raises(Unreachable, match="waits for its own address"):
+            await server.call("a", b"x", 5)
         here.add("127.0.0.3")
+        assert await reaches(server, client.address)
         assert await reaches(client, address)
         assert server.warning is None
 
