@@ -8,7 +8,7 @@ import click
 from raftctl import encoding
 from raftctl.completion import complete_members
 from raftctl.elect import survey
-from raftctl.elect.candidates import DRAINED, WAITS, Candidate
+from raftctl.elect.candidates import DRAINED, HELD, WAITS, Candidate
 from raftctl.elect.survey import Survey
 from raftctl.failure import Failure
 from raftctl.keys import below
@@ -45,7 +45,8 @@ def drain(session: Session, name: str | None, force: bool) -> None:
     for unit, each in () if session.json else units:
         sentence = f"{unit} {each.state} on {each.node}"
         if each.node == who:
-            sentence = f"{unit} stays on {who}, because no other node can run it"
+            why = "it is held" if each.state.startswith(HELD) else "no other node can run it"
+            sentence = f"{unit} stays on {who}, because {why}"
         session.printer.lines([clean(sentence)])
 
 

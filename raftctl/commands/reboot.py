@@ -54,7 +54,7 @@ host: systemctl enable --now {TIMER}"""
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up if other hosts have their turn for so long, such as 1h. With --when-needed: 0.",
+    help="Give up after waiting for so long, such as 1h. With --when-needed: 0.",
 )
 @click.option("--status", "shows", is_flag=True, help="Only show whose turn it is.")
 @click.pass_context
@@ -65,7 +65,8 @@ def reboot(
 
     Hosts reboot one after the other. raftctl waits until it is the turn of this host, and refuses
     if the cluster could not write without it. Then it drains the host, as `raftctl drain` does, and
-    reboots it.
+    reboots it. It also waits for dpkg, for jobs of `raftctl once` and shutdown inhibitors, and
+    while a unit of this host is held or has no working standby.
 
     The next host gets its turn when this one has caught up with the others, and all programs in
     /etc/raftd/healthy.d succeed. If that takes more than half an hour, `raftctl reboot` fails on

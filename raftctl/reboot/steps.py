@@ -12,9 +12,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from raftctl.commands.status import fetch
+from raftctl.elect.survey import why_needed
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.reboot import turns
+from raftctl.reboot import turns, work
 from raftctl.reboot.this_host import CHECKS, Host
 from raftctl.reboot.turns import Turn
 from raftctl.session import Session
@@ -68,7 +69,12 @@ class Steps:
             return
         if theirs is not None:
             raise Later(turns.describe(theirs, status))
-        self._reboot(ours or self._take(turn, name))
+        ours = ours or self._take(turn, name)
+        try:
+            self._reboot(ours)
+        except Later:
+            self._host.allow_installing()
+            raise
 
     def _finish(self, turn: Turn) -> None:
         """After a reboot. This node has caught up already, because it could read the turn."""
@@ -81,8 +87,7 @@ class Steps:
 
     def _take(self, before: Turn | None, name: str) -> Turn:
         status = self._wait_until_none(_danger)
-        if self._host.is_installing():
-            raise Later("apt or dpkg is changing packages on this host")
+        self._check_idle(name)
         own = turns.member(status, name)
         drained = own is not None and own.get("drained") is True
         turns.take(self._session, before, name, self._host.boot_id(), drained=drained)
@@ -95,7 +100,9 @@ class Steps:
     def _reboot(self, turn: Turn) -> None:
         try:
             self._wait_until_none(_danger)  # it may have changed before we had the turn
+            self._check_idle(turn.node)
             self._drain()
+            self._check_idle(turn.node)  # a job may have begun, or a standby failed
             self._say("reboots", f"{turn.node} reboots now")
             self._host.reboot()
         except BaseException:
@@ -103,6 +110,14 @@ class Steps:
                 with suppress(Failure):  # then the next step does it
                     self._give_back(turn)
             raise
+
+    def _check_idle(self, name: str) -> None:
+        """Raises Later if a reboot would interrupt something. Otherwise dpkg cannot begin now."""
+        reason = next(work.unfinished(self._session, self._host), None)
+        if reason := reason or why_needed(self._session, name):
+            raise Later(reason)
+        if self._host.is_installing():
+            raise Later("apt or dpkg is changing packages on this host")
 
     def _give_back(self, turn: Turn) -> None:
         if not turn.drained:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -58,7 +59,17 @@ class Host:
         return False
 
     def allow_installing(self) -> None:
-        os.close(self._files.pop(_PACKAGES))
+        if _PACKAGES in self._files:
+            os.close(self._files.pop(_PACKAGES))
+
+    def inhibitors(self) -> str:
+        """logind's list, as JSON. Empty if there is no logind."""
+        return _output("busctl", "--json=short", "call", *_LOGIND, "ListInhibitors")
+
+    def busy_services(self) -> str:
+        """What `systemctl show` says about the services that have work to do."""
+        states, names = "activating,running,deactivating", "Id,InvocationID,ExecCondition"
+        return _output("systemctl", "show", f"--state={states}", f"--property={names}", "*.service")
 
     def _open(self, path: Path) -> int:
         if path not in self._files:
@@ -84,13 +95,25 @@ class Host:
 
     def is_stopping(self) -> bool:
         """Whether this host reboots already. Services can delay that: systemd-inhibit(1)."""
-        is_delayed = _output("busctl", "get-property", *_LOGIND, "PreparingForShutdown") == "b true"
-        return is_delayed or _output("systemctl", "is-system-running") == "stopping"
+        return _is_preparing() or _is_shutting_down()
 
     def reboot(self) -> None:
-        """Returns when systemd has accepted that. Raises Failure."""
+        """Returns when the shutdown has begun, so that dpkg cannot start while a service delays it.
+        Raises Failure."""
         if _run("systemctl", "reboot") > 0:  # if a signal has ended it, that was the shutdown
             raise Failure("`systemctl reboot` has failed", ExitCode.FAILED)
+        for number in (signal.SIGHUP, signal.SIGTERM):  # the shutdown sends them; it is no failure
+            signal.signal(number, signal.SIG_IGN)
+        while _is_preparing() and not _is_shutting_down():
+            self.sleep(0.2)
+
+
+def _is_preparing() -> bool:
+    return _output("busctl", "get-property", *_LOGIND, "PreparingForShutdown") == "b true"
+
+
+def _is_shutting_down() -> bool:
+    return _output("systemctl", "is-system-running") == "stopping"
 
 
 def _run(*command: str) -> int:
@@ -108,7 +131,7 @@ def _run(*command: str) -> int:
 def _output(*command: str) -> str:
     try:
         done = subprocess.run(  # noqa: S603 - our own words
-            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+            command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
         )
     except OSError:
         return ""

@@ -37,6 +37,8 @@ class Cluster(Host):
         self.needed = True
         self.enabled = True
         self.installing = False
+        self.inhibiting = []
+        self.services = ""
         self.alone = True
         self.check: str | None = None
         self.reboots = True
@@ -101,6 +103,12 @@ class Cluster(Host):
 
     def allow_installing(self) -> None:
         self._note("allow apt")
+
+    def inhibitors(self):
+        return json.dumps({"data": [self.inhibiting]})
+
+    def busy_services(self):
+        return self.services
 
     def comes_back(self) -> bool:
         return self.enabled

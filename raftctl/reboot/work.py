@@ -1,0 +1,61 @@
+"""`unfinished`: work on this host that a reboot must wait for: inhibitors and jobs."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from raftctl import jobs, losses
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.reboot.this_host import Host
+from raftctl.session import Session
+
+_ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
+
+
+def unfinished(session: Session, host: Host) -> Iterator[str]:
+    """One sentence for each. A job that has itself asked for the reboot does not count. Raises
+    Failure."""
+    yield from _inhibitors(host.inhibitors())
+    for name in (*_services(host.busy_services()), *_commands(session)):
+        yield f"the job {name} runs on this host"
+
+
+def _inhibitors(answer: str) -> Iterator[str]:
+    """`systemctl reboot --check-inhibitors=yes` would also refuse while a user is logged in, such
+    as the one who has typed sudo."""
+    for what, who, why, mode, _, pid in json.loads(answer)["data"][0] if answer else ():
+        if "shutdown" in what.split(":") and mode.startswith("block"):
+            yield f'"{who}" (process {pid}) inhibits a shutdown: {why}'
+
+
+def _services(shown: str) -> Iterator[str]:
+    for block in filter(_ONCE.search, shown.split("\n\n")):
+        unit = dict(re.findall(r"^(\w+)=(.*)$", block, re.MULTILINE))
+        if unit["InvocationID"] != os.environ.get("INVOCATION_ID"):
+            yield unit["Id"]
+
+
+def _commands(session: Session) -> Iterator[str]:
+    for name in jobs.names(session):
+        try:
+            run = jobs.last_run(session, name)
+        except Failure as failure:
+            if failure.code != ExitCode.FAILED:
+                raise
+            continue  # the key has no run
+        if run and losses.is_alive(run) and run.process.partition(":")[2] not in _ancestors():
+            yield name
+
+
+def _ancestors() -> Iterator[str]:
+    pid = str(os.getppid())
+    with suppress(OSError):  # there is no process 0
+        while True:
+            yield pid
+            pid = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1].decode()
