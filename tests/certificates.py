@@ -50,7 +50,7 @@ def files(directory: Path, name: str) -> TlsFiles:
 
 def client_of(directory: Path, name: str) -> ssl.SSLContext:
     """A context that connects with the certificate of `name`."""
-    return credentials._context(ssl.PROTOCOL_TLS_CLIENT, files(directory, name))
+    return credentials.context_of(ssl.PROTOCOL_TLS_CLIENT, files(directory, name))
 
 
 def of(directory: Path, name: str) -> Credentials:

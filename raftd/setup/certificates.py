@@ -15,7 +15,7 @@ from raftd.config import authority, credentials, places, say, settings
 from raftd.config.authority import AUTHORITY_DAYS, NODE_DAYS
 from raftd.config.config import ConfigError, load
 from raftd.exit_status import ExitStatus
-from raftd.setup import hosts
+from raftd.setup import earlier_authority, hosts
 from raftd.setup.failures import exit_statuses
 from raftd.wire import address
 
@@ -117,6 +117,7 @@ def _addresses(directory: Path) -> dict[str, str]:
 
 def _authority(place: Path, *, make: bool) -> None:
     """Check that the files of the authority exist. With `make`, create them if all are missing."""
+    earlier_authority.adopt(place)
     files = [place / f"{authority.NAME}.{suffix}" for suffix in ("pem", "key", "issued")]
     lost = [file for file in files if not file.exists()]
     if make and lost == files:

@@ -1,0 +1,42 @@
+"""`adopt`: writes ca.issued for an authority of the first release, which kept no such database."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from pathlib import Path
+
+from raftd.config import openssl, say
+
+_SUBJECT = "/CN=ca"
+"""Later authorities have a random part in their name. If their database is missing, it is lost."""
+
+
+def adopt(place: Path) -> None:
+    """Does nothing for any other directory. Raises CredentialsError, OSError."""
+    has = {name for name in ("ca.pem", "ca.key", "ca.issued", "crl.pem") if (place / name).exists()}
+    if has != {"ca.pem", "ca.key"} or _fields(place / "ca.pem")["subject"] != _SUBJECT:
+        return
+    files = (each for each in sorted(place.glob("*.pem")) if b"CERTIFICATE-" in each.read_bytes())
+    lines = {
+        each["serial"]: _line(each) for each in map(_fields, files) if each["issuer"] == _SUBJECT
+    }
+    new = place / "ca.issued.new"
+    new.write_text("".join(lines.values()))
+    new.replace(place / "ca.issued")
+    say.warning(
+        f"{place}/ca.issued was made from the certificates beside it; --revoke does not know those"
+        " that were replaced or deleted before now"
+    )
+
+
+def _fields(file: Path) -> dict[str, str]:
+    wanted = ("-serial", "-enddate", "-subject", "-issuer", "-nameopt", "compat")
+    text = openssl.run("x509", "-in", str(file), "-noout", *wanted)
+    return dict(line.split("=", 1) for line in text.splitlines())
+
+
+def _line(fields: dict[str, str]) -> str:
+    end = time.gmtime(ssl.cert_time_to_seconds(fields["notAfter"]))
+    until = time.strftime("%y%m%d%H%M%SZ" if end.tm_year < 2050 else "%Y%m%d%H%M%SZ", end)
+    return f"V\t{until}\t\t{fields['serial']}\tunknown\t{fields['subject']}\n"
