@@ -32,6 +32,8 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
         node.write_configuration({})
         node.start()
     elif keyring.key and document.initial.keys and document.initial.addresses == members:
+        if not node.old:
+            node.write_configuration({})
         node.start()
         invited = _new_tokens(node, list(members)[1:])
     else:

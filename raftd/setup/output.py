@@ -30,7 +30,7 @@ def report(output: str, command: Callable[[], Mapping[str, object]]) -> None:
 
 
 def say_tokens(tokens: Mapping[str, str]) -> None:
-    for name, token in tokens.items():
+    for name, token in sorted(tokens.items()):
         host = address.parse(joining.read_token(token).address).host
         click.echo(f"\nOn {host}, run `raftd join` and paste this token for {name}:\n\n{token}")
     if tokens:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import trio
 
+from raftd.node.keys import renewal
 from raftd.raft.changes import AddMember, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from raftd.wire.joining import JoinRefused, JoinResponse
 from tests.simulation.keys import LOCKED_OUT, STRANGER, first_key
+from tests.simulation.patches import Patches
 from tests.simulation.stage import TIMEOUT
 from tests.simulation.violation import Violation
 
@@ -209,15 +211,14 @@ async def power_loss_after_each_step_of_a_renewal(stage):
 
 @story()
 async def a_year_later(stage):
-    processes = await nodes(stage)
-    pass_time(stage, YEAR - 3 * 86_400)
-    processes = [await stage.restart(each) for each in processes]
-    await trio.sleep(6)
-    assert not any(map(has_new_key, processes))
-    pass_time(stage, 3 * 86_400)
-    for each in processes:
-        await stage.restart(each)
-    await renewed(stage)
+    with Patches() as patches:
+        patches.set(renewal, "LOOK_INTERVAL", 5.0)
+        processes = await nodes(stage)
+        pass_time(stage, YEAR - 3 * 86_400)
+        await trio.sleep(8)
+        assert not any(map(has_new_key, processes))
+        pass_time(stage, 3 * 86_400)
+        await renewed(stage)
 
 
 @story()

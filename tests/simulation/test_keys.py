@@ -8,8 +8,11 @@ from random import Random
 import msgspec
 import pytest
 
-from raftd.errors import Refused
+from raftd.api.access import Caller
+from raftd.api.keys import Keys
+from raftd.errors import NotPermitted, Refused
 from raftd.raft import configuration
+from raftd.raft.changes import AddMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.wire import codec, joining
 from raftd.wire.client_messages import RosterRequest
@@ -17,6 +20,7 @@ from tests.simulation import stories_keys
 from tests.simulation.campaign import one_line, run_seed
 from tests.simulation.keys import STRANGER
 from tests.simulation.stage import play
+from tests.varlink.fake_node import FakeNode
 
 
 @pytest.mark.parametrize("name", stories_keys.ALL)
@@ -83,6 +87,17 @@ def test_own_keys_wait_for_the_feature_level():
         assert b"keys" not in configuration.encode(leader.state.configuration)
 
     _play(story, "authority")
+
+
+async def test_only_administrators_get_tokens_and_renew_keys():
+    keys, user = Keys(FakeNode()), {"caller": Caller(4242), "timeout": 1}
+    for call in (
+        lambda: keys.invite(AddMember("n4", "host4"), dry_run=False, force=False, **user),
+        lambda: keys.token("n2", **user),
+        lambda: keys.renew(first=True, **user),
+    ):
+        with pytest.raises(NotPermitted):
+            await call()
 
 
 def _play(story, tls="own"):

@@ -205,3 +205,22 @@ def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_
         assert not any(
             old & set(k.certificates) for k in first.keyring.roster.members.keys.values()
         )
+
+
+@pytest.mark.long
+def test_a_single_node_without_a_port_grows(site):
+    one, two, _ = site.three
+    paths, url = one.config.read_text(), f"tls+tcp://{one.place}"
+    one.config.write_text(f'{paths}[members]\nnode1 = ""\n')
+    one.start()
+    one.until(writable=True)
+    wait_until(lambda: "feature" in one.ctl("log", "tail").stdout, "the level is raised")
+    assert "tls+tcp://" in one.ctl("members", "own-keys", status=6).stderr
+    one.ctl("members", "set-address", "node1", url)
+    _renew([one, one], "own-keys")
+    one.stop()
+    one.config.write_text(f'own_keys = true\n{paths}[members]\nnode1 = "{url}"\n')
+    one.start()
+    one.until(writable=True)
+    two.join(one.ctl("members", "add", "node2", two.place).stdout)
+    two.until(voters=2, writable=True)
