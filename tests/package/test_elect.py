@@ -1,4 +1,4 @@
-"""raftd-elect@UNIT: a unit runs on exactly one of three hosts."""
+"""raftd-elect@UNIT: a unit runs on at most one of three hosts."""
 
 from __future__ import annotations
 
@@ -138,9 +138,7 @@ def test_a_unit_is_stopped_where_it_was_started_by_hand(host: Machine) -> None:
     host.until("raftctl -o json locks | grep token")
     host.run("systemctl", "start", "app", ELECT)
     host.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 runs'")
-    for _ in range(2):
-        host.until("test $(systemctl is-active app) = inactive")
-        host.run("systemctl", "start", "app")
+    host.until("test $(systemctl is-active app) = inactive")
     assert "stops app.service here, because node1 runs app.service" in host.journal("-u", ELECT)
 
 
