@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TypeVar
 
 import click
@@ -26,7 +25,8 @@ T = TypeVar("T")
 
 CONFIRM_S = 10.0
 """How long the host has to confirm, unless there is a --timeout."""
-_TTL_S = 3650 * 86_400
+_TTL_S = 60
+"""A request expires if this command is killed."""
 
 
 @click.command(cls=Command, examples="raftctl units hold postgresql")
@@ -43,7 +43,7 @@ def hold(session: Session, unit: str) -> None:
     try:
         found = _wait(session, name, lambda now: now.step in {SAVED, RESUMING})
     finally:
-        is_withdrawn = asked.step == ASKED and _withdraw(session, name, asked)
+        is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
     if found is None or is_withdrawn:
         sentence = (
             f"{name} is not held, because {asked.node} has not confirmed it. If its agent is from"
@@ -80,9 +80,7 @@ def resume(session: Session, unit: str, force: bool) -> None:
     if found is not None and force:
         _do(session, calls.revoke(found.lease))
         sentence += f". Power {node} off if you have not: it may still run {name}"
-    elif found is not None and _wait(session, name, lambda now: now.lease != found.lease) == (
-        found._replace(step=RESUMING)
-    ):
+    elif found is not None and not _ends(session, name, found.lease):
         sentence = (
             f"{name} stays held until {node} confirms, for which raftd and {service_for(name)} must"
             f" run there. If {node} is dead, power it off first, and then"
@@ -102,29 +100,20 @@ def _holder(session: Session, name: str) -> str:
 def _ask(session: Session, name: str) -> Hold:
     node = _holder(session, name)
     asked = Hold(node, ASKED, _do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
-    try:
-        if _replace(session, name, None, asked):
-            return asked
-    except Failure as failure:
-        if failure.code != ExitCode.OUTCOME_UNKNOWN:
-            with suppress(Failure):
-                _do(session, calls.revoke(asked.lease))
-        raise
-    _do(session, calls.revoke(asked.lease))  # another administrator was faster
-    return _read(session, name) or asked
-
-
-def _withdraw(session: Session, name: str, asked: Hold) -> bool:
-    """Returns False if the agent has taken the hold already."""
-    if is_done := _replace(session, name, asked, None):
-        _do(session, calls.revoke(asked.lease))
-    return is_done
+    if _replace(session, name, None, asked):
+        return asked
+    return _read(session, name) or asked  # another administrator was faster
 
 
 def _begin_resuming(session: Session, name: str, found: Hold) -> bool:
     if found.step == ASKED:
-        return _withdraw(session, name, found)
+        return _replace(session, name, found, None)
     return _replace(session, name, found, found._replace(step=RESUMING))
+
+
+def _ends(session: Session, name: str, lease: int) -> bool:
+    last = _wait(session, name, lambda now: now.lease != lease)
+    return last is None or last.lease != lease
 
 
 def _read(session: Session, name: str) -> Hold | None:

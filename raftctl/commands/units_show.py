@@ -68,7 +68,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     files, chosen = Files(name), settings.load(name)
     graph = Graph(ask, files.hints())
     check_loaded(name, graph[name].load)
-    members, refusal, _ = judge(graph, name, {**files.other_sets(), **unsaved_sets(graph, files)})
+    members, refusal, *_ = judge(graph, name, {**files.other_sets(), **unsaved_sets(graph, files)})
     margins, check = chosen
     found: dict[str, Any] = {
         "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],

@@ -18,11 +18,13 @@ _PACKAGED = ("/lib/", "/usr/lib/")
 
 class Verdict(NamedTuple):
     """`members` must not run without the lock, even after a `refusal`. None of them is in another
-    set. If `can_go_on`, the guard keeps the set safe, so a holder need not stop it."""
+    set. If `can_go_on`, the guard keeps the set safe, so a holder need not stop it. `strays` are
+    in another set too, which does not run here. So a refusing agent must stop them as well."""
 
     members: list[Member]
     refusal: Failure | None = None
     can_go_on: bool = False
+    strays: Sequence[Member] = ()
 
 
 def unsaved_sets(graph: Graph, files: Files) -> Sets:
@@ -51,7 +53,9 @@ def judge(graph: Graph, name: str, others: Sets) -> Verdict:
     }
     if shared:
         own = [] if name in shared else [each for each in members if each.name not in shared]
-        return Verdict(own, _refused(_overlap(name, *next(iter(shared.items())))))
+        idle = {unit for unit, owner in shared.items() if graph[owner].has_ended}
+        refusal = _refused(_overlap(name, *next(iter(shared.items()))))
+        return Verdict(own, refusal, strays=[each for each in members if each.name in idle])
     try:
         check_loaded(name, graph[name].load)
     except Failure as failure:

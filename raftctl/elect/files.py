@@ -90,7 +90,8 @@ class Files:
         _remove(f"{self._permit}.lease")
         if self._name in self.elected():
             return True
-        _remove(f"{self._saved}/{self._name}.set")
+        with suppress(OSError):  # the file means nothing without an agent
+            os.unlink(f"{self._saved}/{self._name}.set")
         _overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
         return False
 

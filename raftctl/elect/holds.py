@@ -5,7 +5,7 @@ agent's own. So the locks stay taken when the agent's session ends, even for age
 nothing of holds. A key gets there by deleting the waiting keys before it; their owners queue again.
 
     step       set by    meaning
-    asked      hold      the lease exists, but has no place in a queue. Anybody may withdraw it
+    asked      hold      a request with a short lease of its own. Anybody may withdraw it
     taken      agent     the keys are queued. The agent moves them up and saves the hold on its disk
     saved      agent     the agent no longer starts, checks or stops the set
     resuming   resume    the agent moves its session up behind the hold, deletes its file, and only
@@ -26,6 +26,8 @@ from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, TAKEN, Hold
 from raftctl.elect.tenure import Tenure
 from raftd.client.values import Compare, Delete, Item, Put
 
+TTL_S = 3650 * 86_400
+
 
 class Holding:
     """`lease` is that of a hold for this host, in any step, or 0."""
@@ -36,6 +38,8 @@ class Holding:
         self._files = files
         self._key = f"{HOLDS}{queue.unit}"
         self._confirmed: tuple[Item, Sequence[str]] | None = None
+        self._granted: dict[Item, int] = {}
+        """For a request, in case its transaction must be repeated."""
         self.lease = 0
 
     def follow(self, place: Place, further: Sequence[str]) -> None:
@@ -69,12 +73,20 @@ class Holding:
         return self._tenure.has_lock or node == self._queue.own(place).node
 
     def _take(self, item: Item, hold: Hold) -> bool:
-        if hold.lease == self.lease:
-            key = Put(key_of(self._queue.unit, hold.lease), HELD_SILENT, lease=hold.lease)
-            return self._step(item, hold._replace(step=TAKEN), key)
-        if self._queue.write(Delete(item.key), only_if=_unchanged(item)):  # the set has moved
-            self._queue.revoke(hold.lease)
-        return False
+        queue = self._queue
+        if hold.lease != self.lease:  # the set has moved meanwhile
+            queue.write(Delete(item.key), only_if=_unchanged(item))
+            return False
+        # A key in a queue is listed under the node that has granted its lease.
+        if item not in self._granted:
+            self._granted = {item: queue.grant(TTL_S)}
+        lease = self._granted[item]
+        key = Put(key_of(queue.unit, lease), HELD_SILENT, lease=lease)
+        if not self._step(item, hold._replace(step=TAKEN, lease=lease), key):
+            now = queue.get(self._key, stale=False)  # an earlier attempt may have arrived
+            if now is None or now.lease != lease:
+                queue.revoke(lease)
+        return True
 
     def _keep(self, place: Place, further: Sequence[str], item: Item, hold: Hold) -> None:
         self._queue.claim(hold.lease, further)

@@ -100,6 +100,12 @@ def ask(names: Sequence[str]) -> list[Unit]:
     return found
 
 
+def address_program() -> Callable[[Sequence[str]], int]:
+    from raftctl.address.main import main  # noqa: PLC0415 - only sets with an address need it
+
+    return main
+
+
 class Host:
     """Until SIGTERM arrives, `must_end` is False."""
 
@@ -176,11 +182,11 @@ class Host:
 
     def remove_address(self, unit: str, group: str) -> None:
         """Without systemd. An address would outlive its process if that were only killed."""
-        from raftctl.address.main import main  # noqa: PLC0415 - only sets with an address need it
-
         self._signal(group, signal.SIGTERM)  # or it would add the address again
         name = unit.removeprefix(ADDRESS).removesuffix(".service")
-        main(["remove", name.replace("-", "/").encode().decode("unicode_escape", "replace")])
+        address_program()(
+            ["remove", name.replace("-", "/").encode().decode("unicode_escape", "replace")]
+        )
 
     def _signal(self, group: str, number: int) -> None:
         for pid in self.processes(group):

@@ -115,6 +115,9 @@ class Queue:
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         return self._do(calls.txn(Txn(only_if, operations))).succeeded
 
+    def grant(self, ttl_s: float) -> int:
+        return self._do(calls.grant(ttl_s)).id
+
     def revoke(self, lease: int) -> None:
         self._do(calls.revoke(lease))
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from raftctl.elect.admission import Sets, Verdict, judge, unsaved_sets
 from raftctl.elect.files import Files
-from raftctl.elect.host import Host
+from raftctl.elect.host import Host, address_program
 from raftctl.elect.unit import ADDRESS, Unit, read, show
 from raftctl.elect.unit_set import Graph, Member, further_locks
 
@@ -65,13 +65,17 @@ class Runner:
             verdict = judge(graph, self._name, others)
             members = verdict.members
             if not is_first:
-                members = self._with_former(members or self.members, graph, others)
+                members = self._with_former(members or files.members(), graph, others)
             if self._save(members, saved):
                 break
         names = {each.name for each in members}
+        if is_first:
+            members = [*members, *verdict.strays]
+        if any(each.name.startswith(ADDRESS) for each in members):
+            address_program()  # there is no time to load it when the lease ends
         self.members, self.further_locks = members, further_locks(members)
         has_changed = is_first or names != self.units.keys()
-        self.units = {name: graph[name] for name in {self._name, *names}}
+        self.units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
         self._generation, self._ask_at = generation, 0.0
         if has_changed and names != files.guarded():
             self._do(wait, "daemon-reload")
@@ -127,10 +131,10 @@ class Runner:
     def _pulls(self, member: Member) -> tuple[str, ...]:
         return self.units[member.name].pulls
 
-    def watch(self, wait: Wait) -> bool:
+    def watch(self, wait: Wait, *, asks: bool = False) -> bool:
         """Bring `units` up to date. Returns True if a unit that must run was started or stopped."""
         invocations = [self._files.invocation(each.name) for each in self.members]
-        if invocations == self._invocations and self._host.now() < self._ask_at:
+        if not asks and invocations == self._invocations and self._host.now() < self._ask_at:
             return False
         before = self.units
         self._update(wait)
@@ -162,7 +166,7 @@ class Runner:
         unit = self.units[member.name]
         # A unit that has joined a running set starts with it only the next time.
         was_started = member.starts and not was_up
-        if unit.state == "failed" and member.role != "triggered":
+        if unit.state == "failed" and member.role != "triggered" and not unit.was_skipped:
             return was_started or member.name in self._was_sound
         was_started |= member.name in self._was_active
         return unit.has_ended and was_started and self._must_run(member)

@@ -103,18 +103,20 @@ class Service:
     def _watch(self) -> NoReturn:
         agent, runner, check = self._agent, self._agent.runner, self._agent.service_check
         was_up = False
+        if check is not None:
+            check.reset()
         while True:
-            is_new = runner.watch(self._tick)
+            is_new = runner.watch(self._tick, asks=bool(check and check.failure))
             if (failure := runner.failure(was_up=was_up)) is not None:
                 raise Leave(f"{self._name} {failure}", failure, has_failed=True)
-            if check is not None and (is_new or not was_up):
-                check.reset()  # a restart has the grace time, too
             was_up = was_up or runner.is_up
-            if check is not None and was_up:
-                check.poll()
+            if check is not None:
+                if check.has_passed and (is_new or not runner.is_up):
+                    check.reset()  # a restart has the grace time, too
                 if check.failure:
                     failure = f"has failed (check: {check.failure})"
                     raise Leave(f"{self._name} {failure}", failure, has_failed=True, hangs=True)
+                check.poll()
             if was_up and (check is None or check.has_passed):
                 self._report()
             self._tick()

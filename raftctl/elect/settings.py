@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
@@ -85,7 +86,8 @@ def _check(name: str, table: object) -> CheckSettings:
         raise ValueError(f"failures must be a whole number from 1, not {failures!r}")
     # A check of the floating address itself cannot tell whether a standby works.
     ip = name.removeprefix(ADDRESS).partition("-")[0]
-    standby = table.get("standby", name.startswith(ADDRESS) and ip not in usual.target)
+    is_own = re.search(rf"\b{re.escape(ip)}\b", usual.target)
+    standby = table.get("standby", name.startswith(ADDRESS) and not is_own)
     if not isinstance(standby, bool):
         raise ValueError(f"standby must be true or false, not {standby!r}")  # noqa: TRY004
     return usual._replace(

@@ -44,7 +44,7 @@ class Survey:
         return choose(self.units[unit][1:], self.moves.get(unit), self.drained)
 
     def has_standby(self, unit: str) -> bool:
-        return any(each.works for each in self.units[unit][1:])
+        return any(not each.has_failed for each in self.units[unit][1:])
 
     def is_held(self, unit: str) -> bool:
         return any(each.state.startswith(HELD) for each in self.units.get(unit, ())[:1])
@@ -79,15 +79,15 @@ def _merge_hold(candidates: list[Candidate]) -> list[Candidate]:
 
 
 def why_needed(session: Session, node: str) -> str | None:
-    """Why the host of `node` should not reboot: one of its units is held, or works only there. A
-    unit for which no other host waits at all does not count. Raises Failure."""
+    """Why the host of `node` should not reboot: one of its units is held, or has no working
+    standby. Raises Failure."""
     found = Survey(session)
-    for unit, (holder, *others) in sorted(found.units.items()):
+    for unit, (holder, *_) in sorted(found.units.items()):
         if holder.node != node:
             continue
         if found.is_held(unit):
             return f"{unit} is held on {node}: `raftctl units resume {unit}` ends that"
-        if holder.works and others and all(each.has_failed for each in others):
+        if holder.works and not found.has_standby(unit):
             return f"{unit} has no working standby: `raftctl units` says why"
     return None
 

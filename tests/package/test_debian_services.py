@@ -99,7 +99,8 @@ def never_twice(hosts, *units):
 def holder(hosts, unit, *, other_than="none"):
     """Wait until the service works on the host that is said to run it."""
     asked = hosts["node2" if other_than == "node1" else "node1"]
-    script = f"raftctl units | grep -E '^{unit}(.service)? +node. +runs  ' | grep -v '{other_than}  runs'"
+    line = f"^{unit}(.service)? +node. +runs  "
+    script = f"raftctl units | grep -E '{line}' | grep -v '{other_than}  runs'"
     node = asked.until(f"{script} || ! sleep 0.5", 120).split()[1]
     if unit in SERVICES:
         hosts[node].until(SERVICES[unit][1])

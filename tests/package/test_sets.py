@@ -53,12 +53,13 @@ def active(host, *units):
 def test_a_set_starts_fails_and_stops_as_a_whole_and_never_without_the_lock(host):
     host.write("/etc/fstab", FSTAB)
     install(host, WEB)
+    host.sh("systemctl mask --now dbus.socket dbus.service systemd-logind")  # none is needed
     host.sh("systemctl enable --now raftd-elect@web.target")
     host.until("raftctl units | grep 'web.target  node1  runs'")
     host.sh("systemctl start reader")
     shown = json.loads(host.out("raftctl", "-o", "json", "units", "show", "web.target"))
     assert {each["unit"]: each["role"] for each in shown["set"]} == SET
-    assert "raftd/units/side.service" in host.sh("raftctl locks")
+    assert "raftd/units/side.service" in host.sh("raftctl -o json locks")
     assert host.sh("cat /run/migrations") == "ran"
 
     process = host.show("app", "MainPID")

@@ -121,6 +121,10 @@ class FakeQueue(Queue):
                 raise LeaseLost(each.lease, "it has ended")
         return True
 
+    def grant(self, ttl_s):
+        self._reach_leader()
+        return self._store.grant(self._machine.name, Margins(ttl_s)).id
+
     def revoke(self, lease):
         self._reach_leader()
         self._store.revoke(lease)

@@ -152,6 +152,16 @@ def test_failures_do_not_count_during_the_grace_time():
     assert world.states()["node2"].startswith(BROKEN)
 
 
+def test_a_slow_restart_by_hand_has_the_grace_time_too():
+    world = three(check=CHECK)
+    holder = world["node1"]
+    holder.state, holder.check_status = "deactivating", 1
+    world.run(20)
+    holder.state, holder.check_status, holder.starts = "active", 0, 2
+    world.run(40)
+    assert world.running() == ["node1"]
+
+
 def test_an_address_moves_only_to_a_host_whose_check_passes():
     world = three(check=CHECK._replace(standby=True))
     for node in reversed(NODES):

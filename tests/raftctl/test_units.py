@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 from raftctl.elect import survey
+from raftctl.elect.candidates import BROKEN, HELD_SILENT, HELD_STOPPED, PART, UNFIT
+from raftctl.session import Session
 from tests.client.answers import base64
 from tests.raftctl import canned
 from tests.raftctl.conftest import Golden, Raftctl
@@ -175,3 +177,31 @@ def test_a_cluster_without_units_needs_no_quorum_for_a_drain(
     assert raftctl("undrain").code == 0
     assert not daemon.asked("Put") + daemon.asked("Delete")
     assert all(asked["stale"] for asked in daemon.asked("Locks") + daemon.asked("Range"))
+
+
+def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
+    queue = [("node1", HELD_SILENT), ("node2", "waits"), ("node1", HELD_STOPPED)]
+    cluster.units = {"app.service": queue, "part.service": [("node1", f"{PART}app.service")]}
+    found = json.loads(raftctl("units", "-o", "json").text)
+    assert (found["state"], found["held"]) == (HELD_STOPPED, True)
+    assert found["standbys"] == [{"node": "node2", "state": "waits", "works": True}]
+    result = raftctl("units", "move", "app", "node2")
+    assert (result.code, "first `raftctl units resume" in result.err) == (6, True)
+
+
+@pytest.mark.parametrize(
+    "states, words",
+    [
+        (["runs", UNFIT, "waits"], "None"),
+        (["runs", UNFIT, f"{BROKEN}could not start"], "no working standby"),
+        (["runs"], "no working standby"),
+        (["could not start", UNFIT], "None"),
+        ([HELD_SILENT, "waits"], "is held on node1"),
+    ],
+)
+def test_a_host_is_needed_for_a_unit_that_is_held_or_works_only_there(cluster, states, words):
+    cluster.units = {"app.service": [(f"node{n}", state) for n, state in enumerate(states, 1)]}
+    session = Session()
+    assert words in str(survey.why_needed(session, "node1"))
+    assert survey.why_needed(session, "node2") is None
+    session.close()

@@ -1,0 +1,120 @@
+"""The settings of an elected unit, and its health check with real probes."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from raftctl.elect import settings
+from raftctl.elect.check import Check
+from raftctl.elect.host import Host
+from raftctl.elect.settings import CheckSettings, Settings
+from raftctl.failure import Failure
+from raftctl.margins import Margins
+
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
+
+    def load(text, name="app", mode=0o644):
+        (tmp_path / f"{name}.toml").write_text(text)
+        (tmp_path / f"{name}.toml").chmod(mode)
+        return settings.load(f"{name}.service")
+
+    return load
+
+
+def test_settings_are_read(load):
+    assert settings.load("app.service") == load("") == Settings()
+    found = load('ttl = "2500ms"\nstop_time = 0\n[check]\ntcp = 80\ngrace = "2min"')
+    assert found == (Margins(2.5, 0), CheckSettings("tcp", "localhost:80", grace_s=120))
+    address = "raftd-address@192.0.2.10-24"
+    assert load('[check]\ntcp = "192.0.2.100:80"', address).check.standby
+    assert not load('[check]\ntcp = "192.0.2.10:80"', address).check.standby
+
+
+@pytest.mark.parametrize(
+    "text, words",
+    [
+        ("ttl = ", "Invalid value"),
+        ("tll = 3", "no setting 'tll'"),
+        ('ttl = "61s"', "ttl must be from 1 to 60"),
+        ("ttl = nan", "ttl must be from 1 to 60"),
+        ("ttl = true", "ttl: "),
+        ("stop_time = 30", "below ttl"),
+        ('check = "true"', "a section"),
+        ('[check]\ntcp = 1\ncommand = "true"', "exactly one"),
+        ("[check]\ntcp = 65536", "localhost:80"),
+        ('[check]\nhttp = "localhost"', "http://localhost/"),
+        ("[check]\ntcp = 1\nfailures = 0", "failures must"),
+    ],
+)
+def test_a_wrong_setting_is_named_with_its_file(load, text, words):
+    with pytest.raises(Failure, match=rf"app\.toml: .*{words}"):
+        load(text)
+
+
+def test_root_runs_no_command_that_others_could_have_written(load):
+    with pytest.raises(Failure, match="others than root"):
+        load('[check]\ncommand = "true"', mode=0o664)
+
+
+@pytest.fixture
+def probe():
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    host = Host()
+
+    def probe(kind, target, timeout_s=60):
+        check = Check(CheckSettings(kind, target, 1, timeout_s, 1, 0), host)
+        while not (check.has_passed or check.failure):
+            check.poll()
+            host.pause(0.01)
+        return check.failure
+
+    yield probe
+    signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def test_a_command_passes_with_status_0(probe):
+    assert probe("command", "true") == ""
+    assert probe("command", "exit 3") == "status 3"
+    assert probe("command", "echo sick >&2; false") == "sick"
+
+
+def test_a_command_that_hangs_is_killed_with_its_children(probe):
+    reader, writer = os.pipe()
+    os.set_inheritable(writer, True)
+    assert probe("command", "sleep 9999 & sleep 9999", 0.2) == "no answer in 0.2 s"
+    os.close(writer)
+    assert os.read(reader, 1) == b""
+    os.close(reader)
+
+
+def test_a_port_must_accept_connections(probe):
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        assert probe("tcp", address) == "Connection refused"
+        server.listen()
+        assert probe("tcp", address) == ""
+        assert probe("http", f"http://{address}", 0.2) == "no answer in 0.2 s"
+
+
+@pytest.mark.parametrize("status, failure", [(200, ""), (301, ""), (503, "HTTP status 503")])
+def test_a_url_must_answer_without_an_error(probe, status, failure):
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(int(self.path.partition("?")[2]))
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        assert probe("http", f"http://127.0.0.1:{server.server_port}/x?{status}") == failure

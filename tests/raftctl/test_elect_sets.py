@@ -1,0 +1,121 @@
+"""What belongs to an elected unit, what is refused, and the agent's files."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftctl.elect.admission import judge
+from raftctl.elect.files import Files, Memory
+from raftctl.elect.unit import Unit, read
+from raftctl.elect.unit_set import Graph, Member, discover, further_locks
+from raftctl.margins import Margins
+
+APP, BOOT = "app.service", "multi-user.target"
+IP = "raftd-address@192.0.2.10-24.service"
+IP_ETH1 = "raftd-address@192.0.2.10-24-eth1.service"
+REVERSE = {"pulls": "pulled_by", "part_of": "parts", "triggers": "triggered_by", "binds_to": ""}
+
+
+def graph(*facts):
+    """A fact is "A pulls B", "A is active" or "A is enabled"."""
+    rows = [each.split() for each in facts]
+
+    def unit(name):
+        fields = {}
+        for kind, reverse in REVERSE.items():
+            fields[kind] = tuple(b for a, verb, b in rows if (a, verb) == (name, kind))
+            fields[reverse] = tuple(a for a, verb, b in rows if (verb, b) == (kind, name))
+        del fields[""]
+        state = "active" if f"{name} is active" in facts else "inactive"
+        is_enabled = f"{name} is enabled" in facts
+        return Unit(state, id=name, load="loaded", path="/etc/x", is_enabled=is_enabled, **fields)
+
+    return Graph(lambda names: [*map(unit, names)], {})
+
+
+@pytest.mark.parametrize(
+    "facts, expected",
+    [
+        ([f"{APP} pulls db.service"], []),
+        ([f"{APP} pulls b.service", f"b.service binds_to {APP}"], [("b.service", "part", True)]),
+        ([f"b.service part_of {APP}"], [("b.service", "part", False)]),
+        ([f"b.service part_of {APP}", f"{BOOT} pulls b.service"], [("b.service", "part", True)]),
+        ([f"b.service part_of {APP}", "b.service part_of db.service"], []),
+        ([f"elected.service part_of {APP}"], []),
+        ([f"{APP} pulls b.service", f"b.service pulls {IP}"], [(IP, "address", True)]),
+        (
+            [f"j.timer part_of {APP}", "j.timer triggers j.service"],
+            [("j.timer", "part", False), ("j.service", "triggered", False)],
+        ),
+        (
+            [f"{APP} pulls a-b.mount", "a-b.mount pulls a.mount", "idle.service pulls a.mount"],
+            [("a-b.mount", "mount", True), ("a.mount", "mount", True)],
+        ),
+        ([f"{APP} pulls a.mount", "local-fs.target pulls a.mount"], []),
+        ([f"{APP} pulls a.mount", "a.automount triggers a.mount", f"{BOOT} pulls a.automount"], []),
+        ([f"{APP} pulls a.mount", "b.service pulls a.mount", "b.service is active"], []),
+        ([f"{APP} pulls a.mount", "elected.service pulls a.mount"], []),
+    ],
+)
+def test_what_belongs_to_a_set(facts, expected):
+    found = discover(graph(*facts), APP, {"elected.service"})
+    assert [each[:3] for each in found] == [(APP, "elected", True), *expected]
+
+
+def test_an_address_has_the_same_lock_with_and_without_its_interface():
+    members = discover(graph(f"{APP} pulls {IP_ETH1}", f"{APP} pulls a.mount"), APP)
+    assert further_locks(members) == (IP_ETH1, IP)
+
+
+@pytest.mark.parametrize("other, strays", [("active", []), ("inactive", [IP_ETH1])])
+def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, strays):
+    others = {"b.service": [Member("b.service", "elected"), Member(IP, "address")]}
+    verdict = judge(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
+    assert "both need" in str(verdict.refusal)
+    assert [each.name for each in (*verdict.members, *verdict.strays)] == [APP, *strays]
+
+
+def test_an_address_must_not_move_by_itself_and_with_a_unit():
+    verdict = judge(graph(f"{APP} pulls {IP}"), APP, {IP: [Member(IP, "elected")]})
+    assert "disable --now raftd-elect@raftd-address@192.0.2.10-24` on all" in str(verdict.refusal)
+
+
+@pytest.mark.parametrize("name", [BOOT, "network.target", "raftd@node1.service"])
+def test_what_each_host_needs_is_refused_and_left_alone(name):
+    verdict = judge(graph(f"{BOOT} pulls network.target"), name, {})
+    assert (verdict.members, "each host needs" in str(verdict.refusal)) == ([], True)
+
+
+def test_a_target_may_pull_in_only_its_parts_and_what_runs_everywhere():
+    facts = ["t.target pulls inner.target", f"inner.target pulls {APP}"]
+    assert "PartOf=t.target" in str(judge(graph(*facts), "t.target", {}).refusal)
+    for remedy in (f"{APP} part_of t.target", f"{BOOT} pulls {APP}"):
+        assert judge(graph(*facts, remedy), "t.target", {}).refusal is None
+
+
+def test_quoted_names_and_the_control_group_of_a_stopped_unit():
+    (unit,) = read('Id=a@1.service\nSlice=system-a.slice\nWants="br\\\\x2dlan.service"\n')
+    assert unit.pulls == ("br\\x2dlan.service",)
+    assert unit.group == "/system.slice/system-a.slice/a@1.service"
+
+
+def test_the_next_process_finds_the_lease_also_that_of_release_0_1(tmp_path):
+    permit = tmp_path / "run/raftd-elect" / APP
+    permit.parent.mkdir(parents=True)
+    files = Files(APP, str(tmp_path))
+    assert files.recall() is None
+    for memory in (Memory(2**62, 99.5, Margins(2.5, 0)), Memory(7, None, Margins())):
+        files.remember(memory, permits=bool(memory.until))
+        assert (files.recall(), bool(permit.read_text())) == (memory, bool(memory.until))
+    permit.write_text(f"{42:20} {99500:20}")
+    assert (files.recall(), files.permits()) == (Memory(42, 99.5, Margins()), True)
+
+
+def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):
+    (tmp_path / "run/raftd-elect").mkdir(parents=True)
+    first, second = Files(APP, str(tmp_path)), Files("b.service", str(tmp_path))
+    members = [Member(APP, "elected"), Member(IP, "address", group="/x")]
+    first.register()
+    assert first.save(members, {})
+    assert not second.save([Member(IP, "address")], {})
+    assert second.other_sets() == {APP: members}
