@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from raftctl.elect.files import Files
-from raftctl.elect.unit import ADDRESS, TRIGGERS, check_loaded, elected_by, service_for
+from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, check_loaded, elected_by, service_for
 from raftctl.elect.unit_set import Graph, Member, discover, lock_names
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -54,7 +54,7 @@ def judge(graph: Graph, name: str, others: Sets) -> Verdict:
     if shared:
         own = [] if name in shared else [each for each in members if each.name not in shared]
         idle = {unit for unit, owner in shared.items() if graph[owner].has_ended}
-        refusal = _refused(_overlap(name, *next(iter(shared.items()))))
+        refusal = _refused(_overlap(graph, name, *next(iter(shared.items()))))
         return Verdict(own, refusal, strays=[each for each in members if each.name in idle])
     try:
         check_loaded(name, graph[name].load)
@@ -90,7 +90,7 @@ def _not_electable(graph: Graph, name: str) -> str | None:
     return None
 
 
-def _overlap(name: str, shared: str, other: str) -> str:
+def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
     if shared == name:
         return (
             f"{name} already moves with {other}:"
@@ -101,6 +101,8 @@ def _overlap(name: str, shared: str, other: str) -> str:
             f"{name} brings {shared} along, but {service_for(other)} would give it to another"
             f" host: `systemctl disable --now {service_for(other)}` on all hosts, {_then(name)}"
         )
+    if graph[f"{AGENT}{name.removesuffix('.service')}.service"].is_active:
+        name, other = sorted((name, other))  # both run, and must get the same advice
     return (
         f"{name} and {other} both need {shared}, so two hosts could have it. To move them together,"
         f" on all hosts: `systemctl disable --now {service_for(name)}`, add PartOf={other} under"
