@@ -22,7 +22,7 @@ LONG_TIMEOUT_S = 1200
 INHERITED = (
     *("RAFTD_LOG", "RAFTD_NODE", "RAFTD_SOCKET", "RAFTD_STATE_TRACE"),
     *("INVOCATION_ID", "JOURNAL_STREAM", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
-    *("FORCE_COLOR", "NO_COLOR"),
+    *("FORCE_COLOR", "NO_COLOR", "PYTHONUNBUFFERED"),
 )
 """Variables of a developer's shell, or of a service that runs the tests, which raftd would obey."""
 
