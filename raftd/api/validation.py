@@ -14,6 +14,8 @@ def validate(command: BaseCommand) -> None:
     if isinstance(command, (commands.Put, commands.Delete)):
         if not 0 < len(command.key) <= MAX_KEY_BYTES:
             raise Invalid(KEY_PROBLEM)
+        if isinstance(command, commands.Delete) or not command.lease:
+            return  # the usual case
     elif isinstance(command, commands.Txn):
         if (problem := problem_with(command)) is not None:
             raise Invalid(problem)

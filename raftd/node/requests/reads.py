@@ -25,6 +25,7 @@ from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
 from raftd.scheduler.sweep import Sweep
 from raftd.scheduler.turns import Turns
+from raftd.state_machine.kv.queries import is_range
 from raftd.state_machine.state_machine import StateLost
 from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
 
@@ -34,6 +35,7 @@ MAX_WAITING = 20_000
 MAX_IN_PLACE = 256
 MAX_IN_PLACE_BYTES = 2 << 20
 SLICE_READS = 1024
+SLICE_PAGES = 32
 SLICE_BYTES = 256 << 10
 """After so many answers, or bytes of them, a thread passes them on to the clients."""
 RETRY_INTERVAL = 0.05
@@ -244,16 +246,22 @@ class Reads:
         self._threads[lane] -= 1
 
     def _take_slow(self, waiting: Turns[_Read], rest: list[_Read]) -> list[_Read]:
-        """The rest of the last batch, or quick reads up to the first that may take long."""
+        """The rest of the last batch, or as many reads as others can wait for."""
         if batch := [*filter(self._is_wanted, rest)]:
             return batch
-        while waiting and len(batch) < SLICE_READS:
+        cost = 0
+        while waiting and cost < SLICE_READS:
             read = waiting.next()
             if self._is_wanted(read):
                 batch.append(read)
-                if not self._machine.is_quick(read.query):
-                    break
+                cost += self._cost(read.query)
         return batch
+
+    def _cost(self, query: bytes) -> int:
+        """In quick reads. A page of keys is bounded by its size; any other query may take long."""
+        if self._machine.is_quick(query):
+            return 1
+        return SLICE_READS // SLICE_PAGES if is_range(query) else SLICE_READS
 
     def _answers_of(self, batch: list[_Read]) -> list[bytes | Exception]:
         """Answer the first reads, as many as one slice may have."""

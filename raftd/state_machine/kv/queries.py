@@ -244,3 +244,9 @@ encode = msgspec.msgpack.encode
 decode_query = msgspec.msgpack.Decoder(Query).decode
 decode_items = msgspec.msgpack.Decoder(Items).decode
 decode_answer = msgspec.msgpack.Decoder(Answer).decode
+_RANGE = encode(Range(b""))[:2]
+
+
+def is_range(query: bytes) -> bool:
+    """In msgpack, a query begins with the byte of an array, and then its tag."""
+    return query.startswith(_RANGE)
