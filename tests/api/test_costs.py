@@ -59,7 +59,7 @@ async def test_users_take_turns_with_their_queries(autojump_clock, tmp_path):
 
 async def test_a_bug_in_a_read_fails_only_that_call(autojump_clock, tmp_path, monkeypatch, caplog):
     async with serving(tmp_path) as (api, _):
-        with monkeypatch.context() as patch:
+        with monkeypatch.context() as patch, trio.fail_after(6):
             for name in "get", "range_":
                 patch.setattr(f"raftd.state_machine.kv.reading.{name}", lambda *_: 1 / 0)
             assert await code_of(api.store.get(b"k", **ROOT)) == "internal"
