@@ -12,6 +12,7 @@ import msgspec
 from raftd.config import say
 from raftd.exit_status import ExitStatus
 from raftd.offline import offline
+from raftd.offline.membership import demand_key
 from raftd.offline.stopped import Stopped
 from raftd.offline.survey import SegmentFound, Survey, entries_in, survey
 from raftd.raft.log import Entry, EntryType
@@ -50,6 +51,7 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
         loaded, fault = None, None
         try:
             loaded = stopped.load()
+            demand_key(stopped, loaded)
         except (DirectoryDamaged, DirectoryMismatch) as error:
             fault = error
         if as_json:
@@ -57,7 +59,7 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
         elif asked is not None:
             _show_entries(stopped, found, loaded, *asked)
         else:
-            _show(stopped, found, loaded)
+            _show(stopped, found, None if fault else loaded)
         if fault is not None:
             say.fail(str(fault), ExitStatus.DAMAGED)
 

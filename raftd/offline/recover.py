@@ -16,7 +16,7 @@ import raftd
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
-from raftd.offline import founding, offline, origin, replacing
+from raftd.offline import founding, membership, offline, origin, replacing
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
@@ -130,20 +130,12 @@ def _plan(stopped: Stopped, loaded: Found) -> Plan:
         identity.node_id,
         identity.cluster_id,
         identity.incarnation,
-        _members(loaded).members,
+        membership.newest(loaded).members,
         loaded.last_index,
         loaded.last_term,
         last_time_ms,
         loaded.snapshot.last_included_index,
     )
-
-
-def _members(loaded: Found) -> Configuration:
-    """The newest configuration that this node knows."""
-    found = loaded.recovery.log.configurations
-    if found and loaded.recovery.restart_at is None:
-        return found[-1][1]
-    return loaded.snapshot.configuration
 
 
 def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
@@ -179,7 +171,7 @@ def _new_cluster(plan: Plan) -> list[tuple[str, str]]:
 def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
     """Make the new data directory in DIR/recovered. The old data are not changed yet. Returns a
     token for each other member, if the members have their own keys."""
-    members = _members(loaded)
+    members = membership.newest(loaded)
     alone = Configuration(
         (plan.node,),
         addresses={plan.node: members.addresses.get(plan.node, "")},
@@ -268,7 +260,7 @@ def _write_backup(stopped: Stopped, loaded: Found, plan: Plan, file: BinaryIO) -
         plan.cluster_id.hex(),
         plan.last_index,
         plan.last_term,
-        dict(_members(loaded).addresses),
+        dict(membership.newest(loaded).addresses),
         plan.node,
         raftd.__version__,
         time.time_ns() // 1_000_000,

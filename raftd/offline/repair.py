@@ -24,6 +24,7 @@ from pathlib import Path
 
 import msgspec
 
+from raftd.offline.membership import demand_key
 from raftd.offline.overlay import Overlay
 from raftd.offline.stopped import Stopped
 from raftd.offline.survey import SegmentFound, Survey, survey
@@ -105,6 +106,7 @@ def make_plan(stopped: Stopped) -> Plan:
                 if (plan := attempt.plan(stopped, found, error.last_index or 0)) is not None:
                     return plan
         raise Irreparable(stopped.path, error) from error
+    demand_key(stopped, loaded)
     return Plan(loaded.document.identity.name, _torn(loaded), None, loaded.last_index)
 
 

@@ -135,7 +135,12 @@ def test_renewal_removal_and_a_lost_key(site):
     token = two.ctl("members", "add", "node3", three.place).stdout
     assert f"rm -r {three.data}" in three.raftd("join", text=token, status=64).stderr
     three.kill()
-    (three.data / "keys").unlink()
+    for lose in (lambda file: file.write_text("damaged"), Path.unlink):
+        lose(three.data / "keys")
+        for command in ("inspect", "repair"):
+            said = three.raftd(command, three.data, status=65).output
+            assert "has no key" in said
+            assert "can start" not in said
     three.start()
     assert wait_until(lambda: three.returncode, "it ends") == 78
     assert "remove node3 and add it again" in three.log_file.read_text()
@@ -188,6 +193,7 @@ def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_
     assert b"PRIVATE KEY" not in (tmp_path / "backup").read_bytes()
 
     def recover():
+        (three.data / "keys").unlink()
         digest = three.raftd("recover", three.data, status=64).stderr.split()[-1]
         return three.raftd("recover", three.data, "--yes", digest)
 

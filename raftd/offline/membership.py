@@ -1,0 +1,32 @@
+"""The members that a stopped node knows, and whether it has its key: `newest`, `demand_key`."""
+
+from __future__ import annotations
+
+from raftd.node.keys.keyring import KeyStore
+from raftd.offline.stopped import Stopped
+from raftd.raft.configuration import Configuration
+from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch
+from raftd.storage.opening import Found
+
+
+def newest(loaded: Found) -> Configuration:
+    found = loaded.recovery.log.configurations
+    if found and loaded.recovery.restart_at is None:
+        return found[-1][1]
+    return loaded.snapshot.configuration
+
+
+def demand_key(stopped: Stopped, loaded: Found) -> None:
+    """Raises DirectoryMismatch if the node has lost its key. No repair brings that back."""
+    store, members = KeyStore(stopped.path, stopped.files), newest(loaded)
+    try:
+        if store.load().key is not None or not members.keys or members.with_authority:
+            return
+        reason = "it is missing"
+    except DirectoryDamaged as error:
+        reason = error.reason
+    raise DirectoryMismatch(
+        store.path,
+        f"{reason}, so this node has no key; remove the member and add it again or, if no majority"
+        " is left, use `raftd recover`",
+    )
