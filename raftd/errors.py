@@ -28,6 +28,7 @@ class Code(StrEnum):
     UNAVAILABLE = "unavailable"
     NOT_UPGRADED = "not-upgraded"
     FUTURE_REVISION = "future-revision"
+    NO_SUCH_KEY = "no-such-key"
     NO_SUCH_LEASE = "no-such-lease"
     LEASE_CLOSED = "lease-closed"
     LEASE_EXISTS = "lease-exists"

@@ -6,6 +6,7 @@
     read keys under raftd/                  yes              yes
     see log, snapshots, leases, locks       yes              yes
     close the lease of another user         yes              yes
+    use the lease of a remote client        yes                               yes
     write keys under raftd/                 yes
     touch an administrator's lease or lock  yes
     change the cluster                      yes
@@ -26,12 +27,12 @@ import msgspec
 from raftd.errors import Code, NotPermitted, Refused
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.turns import Owner
-from raftd.state_machine.kv import commands, queries
+from raftd.state_machine.kv import commands, intervals, queries, transacting
 from raftd.state_machine.kv.commands import BaseCommand
 from raftd.state_machine.kv.queries import Lease, Query
 from raftd.state_machine.kv.writers import NO_USER, is_administrator
 
-PREFIX = b"raftd/"
+PREFIX = intervals.HIDDEN
 
 
 class Caller(msgspec.Struct, frozen=True, dict=True):
@@ -91,6 +92,34 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
         raise NotPermitted(f"only root and the daemon's own user may {action.value}: use sudo")
 
 
+def check_interval(caller: Caller, action: Action, key: bytes, end: bytes) -> None:
+    """Raises NotPermitted. No interval has keys under raftd/, so the same holds for each one."""
+    check(caller, action)
+
+
+def _check_transaction(caller: Caller, txn: commands.Transaction) -> None:
+    for part in transacting.parts(txn):
+        if isinstance(part, commands.Assign):
+            check(caller, Action.WRITE, part.key)
+            if part.previous:
+                check(caller, Action.READ, part.key)
+            continue
+        if isinstance(part, commands.Remove):
+            check_interval(caller, Action.WRITE, part.key, part.end)
+        if not isinstance(part, commands.Remove) or part.previous:
+            check_interval(caller, Action.READ, part.key, part.end)
+
+
+def _check_txn(caller: Caller, txn: commands.Txn) -> None:
+    for compare in txn.compare:
+        if compare.subject == "held":
+            check(caller, Action.READ, compare.key + b"/", prefix=True)
+        else:
+            check(caller, Action.READ, compare.key)
+    for operation in (*txn.then, *txn.otherwise):
+        check_command(caller, operation)
+
+
 def check_command(caller: Caller, command: BaseCommand) -> None:
     """Raises NotPermitted. Both branches of a transaction count."""
     match command:
@@ -101,13 +130,11 @@ def check_command(caller: Caller, command: BaseCommand) -> None:
         case commands.Get() | commands.Range():
             check_query(caller, command)
         case commands.Txn():
-            for compare in command.compare:
-                if compare.subject == "held":
-                    check(caller, Action.READ, compare.key + b"/", prefix=True)
-                else:
-                    check(caller, Action.READ, compare.key)
-            for operation in (*command.then, *command.otherwise):
-                check_command(caller, operation)
+            _check_txn(caller, command)
+        case commands.Transaction():
+            _check_transaction(caller, command)
+        case commands.Compact():
+            check_interval(caller, Action.WRITE, b"", intervals.NO_END)
         case commands.LeaseGrant() | commands.LeaseRevoke() | commands.LeaseClose():
             check(caller, Action.LEASE)
         case _:
@@ -123,6 +150,10 @@ def check_query(caller: Caller, query: Query) -> None:
             check(caller, Action.READ, query.key)
         case commands.Range():
             check(caller, Action.READ, query.prefix, prefix=True)
+        case commands.Select():
+            check_interval(caller, Action.READ, query.key, query.end)
+        case commands.Transaction():
+            _check_transaction(caller, query)
         case queries.History():
             check(caller, Action.READ, query.key, prefix=query.prefix)
         case queries.Past():
@@ -132,10 +163,14 @@ def check_query(caller: Caller, query: Query) -> None:
             check(caller, Action.INSPECT)
 
 
+def may_use(caller: Caller, lease: Lease) -> bool:
+    """As in etcd, remote clients share their leases: they all have one uid."""
+    return caller.is_administrator or (lease.uid == caller.uid and not lease.privileged)
+
+
 def check_owner(caller: Caller, lease: Lease) -> None:
     """Raises Refused unless `caller` may keep the lease alive, revoke it, or resume its session."""
-    is_own = (lease.uid, lease.client) == (caller.uid, caller.client) and not lease.privileged
-    if not (is_own or caller.is_administrator):
+    if not may_use(caller, lease):
         raise Refused(f"lease {lease.id} belongs to another user", code=Code.NOT_OWNER)
 
 

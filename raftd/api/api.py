@@ -7,12 +7,15 @@ with an exception of raftd.errors, which has a code. A listener has its own `Bud
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import SystemRandom
 
 from raftd.api.cluster import Cluster
+from raftd.api.intervals import Intervals
 from raftd.api.keys import Keys
 from raftd.api.leases import Leases
 from raftd.api.locks import Locks
 from raftd.api.members import Members
+from raftd.api.remote_leases import RemoteLeases
 from raftd.api.session_files import SessionFiles
 from raftd.api.store import Store
 from raftd.api.watches import Watches
@@ -28,6 +31,8 @@ class Api:
         self.store = Store(node)
         self.watches = Watches(node)
         self.leases = Leases(node, self.store, files=files)
+        self.intervals = Intervals(node, self.store, self.watches)
+        self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
         self.cluster = Cluster(node, reload)
         self.members = Members(node)

@@ -36,6 +36,7 @@ from raftd.api.store import Store, decode_answer
 from raftd.errors import (
     Busy,
     CallFailed,
+    Code,
     Invalid,
     LeaseLost,
     NoQuorum,
@@ -105,10 +106,21 @@ class Leases:
         """Make a lease. A shorter TTL than `least_ttl_ms` becomes that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"a lease lasts 1 to {MAX_TTL_MS} ms")
-        ttl_ms = max(ttl_ms, self.least_ttl_ms)
+        deadline = trio.current_time() + timeout
+        while True:
+            try:
+                return await self.grant_as(0, ttl_ms, caller=caller, timeout=timeout)
+            except Refused as error:  # a remote client may have chosen this revision as an id
+                timeout = deadline - trio.current_time()
+                if error.code != Code.LEASE_EXISTS or timeout <= 0:
+                    raise
+
+    async def grant_as(self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
+        """The same with this id; 0: the revision of the grant."""
+        grant = LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease)
         sent = self._boot_clock()
-        granted = await self._store.change(LeaseGrant(ttl_ms), caller=caller, timeout=timeout)
-        return Held.since(sent, granted.revision, ttl_ms)
+        granted = await self._store.change(grant, caller=caller, timeout=timeout)
+        return Held.since(sent, lease or granted.revision, grant.ttl_ms)
 
     async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
         """Start the time of a lease again. This tries until it succeeds. Raises LeaseLost,
@@ -130,6 +142,8 @@ class Leases:
                 with trio.move_on_after(pause):
                     await self._node.core.roles_changed.park()
             else:
+                if found.id != found.granted and answer.chosen:
+                    return Held.since(sent, *answer.chosen[0])
                 if lost := _lost(answer):
                     raise LeaseLost(lease, lost[lease])
                 return Held.since(sent, lease, found.ttl_ms)
@@ -268,6 +282,8 @@ class Leases:
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
         """How old the lease is can only be known after a new keep-alive."""
         found = await self._find(lease, caller, timeout)
+        if found is not None and found.id != found.granted:
+            raise LeaseLost(lease, _GONE)
         if found is not None and found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
         return await self.keep_alive(lease, caller=caller, timeout=timeout)
@@ -323,5 +339,6 @@ class Leases:
 
 
 def _lost(answer: KeepAliveResponse) -> dict[int, str]:
-    """The leases that cannot be kept alive, and why."""
-    return dict.fromkeys(answer.gone, _GONE) | dict(answer.closed)
+    """The leases that cannot be kept alive, and why. If a client has chosen the id of one, the
+    lease that had it first is gone."""
+    return dict.fromkeys((*answer.gone, *dict(answer.chosen)), _GONE) | dict(answer.closed)

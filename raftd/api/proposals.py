@@ -71,7 +71,8 @@ class Proposals:
         may_be_refused = (
             command.lease if isinstance(command, Put) else isinstance(command, Txn | LeaseGrant)
         )
-        if caller.client or ((is_guarded or may_be_refused) and self._has_level):
+        is_new = caller.client or (command.feature_level and isinstance(command, ForClient))
+        if is_new or ((is_guarded or may_be_refused) and self._has_level):
             assert isinstance(command, ForClient)
             command = OnBehalf(command, DAEMON.uid, caller.client)
         if command.feature_level:

@@ -46,9 +46,11 @@ class Revisions:
         self._known: WeakValueDictionary[object, Encoded] = WeakValueDictionary()
 
     def encoded(self, change: Change, encode: Encode) -> Encoded:
-        """A watcher sees a run of the revision's sorted keys, so its ends identify the events."""
+        """A watcher sees a run of the revision's sorted keys, with or without those under raftd/.
+        So its ends and its length identify the events."""
         keys = [event.key for event in change.events]
-        identity = encode, change.revision, min(keys), max(keys)
+        has_previous = any(event.previous for event in change.events)
+        identity = encode, change.revision, min(keys), max(keys), len(keys), has_previous
         found = self._known.get(identity)
         if found is None:
             found = self._known[identity] = Encoded(change.revision, encode(change))

@@ -21,6 +21,7 @@ from raftd.api.access import (
 )
 from raftd.api.answer import Answer
 from raftd.api.limits import within
+from raftd.api.own_writes import OwnWrites
 from raftd.api.proposals import Proposals, refusal
 from raftd.node.node import Node
 from raftd.scheduler.promise import Promise
@@ -31,7 +32,7 @@ from raftd.state_machine.kv.queries import Events, Item, Items, Pages, Past, Que
 from raftd.state_machine.kv.schema import last_event_id
 
 T = TypeVar("T")
-_TIME_TO_READ = 1.0
+TIME_TO_READ = 1.0
 """Seconds, at least, for what a transaction has read, once it was done."""
 _RETRY_INTERVAL = 0.2
 
@@ -41,7 +42,8 @@ class Store:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._propose = Proposals(node).propose
+        self.propose = Proposals(node).propose
+        self.own_writes = OwnWrites(node)
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
@@ -58,7 +60,7 @@ class Store:
 
         A false comparison is no error. Refused: it would read or change too much. If it has
         changed something, its results can be lost: see Outcome."""
-        applied = self._propose(txn, caller=caller, timeout=timeout)
+        applied = self.propose(txn, caller=caller, timeout=timeout)
         done: Promise[Outcome] = Promise()
         deadline = trio.current_time() + timeout
         applied.when_done(partial(self._read_what_it_has_read, caller, txn, deadline, done))
@@ -121,7 +123,24 @@ class Store:
 
     def change(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Answer[Changed]:
         """Have all nodes do `command`. Refused: some member does not know it yet."""
-        return Answer(self._propose(command, caller=caller, timeout=timeout), _changed)
+        return Answer(self.propose(command, caller=caller, timeout=timeout), self._changed)
+
+    def _changed(self, applied: bytes) -> Changed:
+        result = _result(applied)
+        assert isinstance(result, Changed)
+        self.own_writes.answered(result.revision)
+        return result
+
+    def decided(self, applied: Promise[bytes], done: Promise[Any]) -> Decided | None:
+        """The result of a transaction that was proposed. If there is none, `done` fails."""
+        try:
+            result = _result(applied.result())
+        except errors.CallFailed as error:
+            done.fail(error)
+            return None
+        assert isinstance(result, Decided)
+        self.own_writes.answered(result.revision)
+        return result
 
     def _read_what_it_has_read(
         self,
@@ -132,17 +151,13 @@ class Store:
         applied: Promise[bytes],
     ) -> None:
         """The result of a transaction does not have it: see raftd.state_machine.kv.commands."""
-        try:
-            decided = _result(applied.result())
-        except errors.CallFailed as error:
-            done.fail(error)
+        if (decided := self.decided(applied, done)) is None:
             return
-        assert isinstance(decided, Decided)
         query = outcome.reads(txn, decided)
         if query is None:
             done.set(outcome.outcome(txn, decided, ()))
             return
-        deadline = max(deadline, trio.current_time() + _TIME_TO_READ)
+        deadline = max(deadline, trio.current_time() + TIME_TO_READ)
         _Reading(self._node, caller, txn, decided, query, deadline, done).begin()
 
     def read(
@@ -157,9 +172,11 @@ class Store:
         """Ask the state machine. `decode` makes the value of its answer."""
         check_query(caller, query)
         body = commands.encode(query)
-        return Answer(
-            self._node.read(body, stale=stale, timeout=timeout, reader=caller.reader), decode
+        floor = self.own_writes.floor(caller, timeout) if stale else None
+        read = self._node.read(
+            body, stale=stale, timeout=timeout, reader=caller.reader, floor=floor
         )
+        return Answer(read, decode)
 
     def _past(
         self,
@@ -244,17 +261,13 @@ def _result(applied: bytes) -> Changed | Decided:
     return result
 
 
-def _changed(applied: bytes) -> Changed:
-    result = _result(applied)
-    assert isinstance(result, Changed)
-    return result
-
-
 def decode_answer(answer: bytes) -> Any:
-    """Returns the `queries.Answer`. Raises Trimmed."""
+    """Returns the `queries.Answer`. Raises Trimmed, Refused."""
     found = queries.decode_answer(answer)
     if isinstance(found, Trimmed):
         raise errors.Trimmed(found.first)
+    if isinstance(found, queries.Unanswered):
+        raise refusal(found.code, found.reason)
     return found
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from raftd.api.limits import within
 from raftd.errors import Invalid
-from raftd.state_machine.kv import commands
+from raftd.state_machine.kv import commands, transacting
 from raftd.state_machine.kv.commands import MAX_REASON, BaseCommand
 from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, problem_with
 
@@ -16,12 +18,25 @@ def validate(command: BaseCommand) -> None:
             raise Invalid(KEY_PROBLEM)
         if isinstance(command, commands.Delete) or not command.lease:
             return  # the usual case
-    elif isinstance(command, commands.Txn):
+    elif isinstance(command, (commands.Txn, commands.Transaction)):
         if (problem := problem_with(command)) is not None:
             raise Invalid(problem)
-    elif isinstance(command, commands.Get | commands.Range | commands.DeletePrefix):
+    elif isinstance(command, commands.Read | commands.DeletePrefix | transacting.Step):
         raise Invalid("this operation is only for transactions")
-    _numbers(command)
+    if isinstance(command, commands.Transaction):
+        for part in transacting.parts(command):
+            validate_numbers(part)
+    elif isinstance(command, commands.Compact):
+        validate_numbers(command)
+    else:
+        _numbers(command)
+
+
+def validate_numbers(part: msgspec.Struct) -> None:
+    """Raises Invalid unless each of its numbers has 64 bits with a sign."""
+    for name, value in zip(part.__struct_fields__, msgspec.structs.astuple(part), strict=True):
+        if value and isinstance(value, int):
+            within(name, value, -(2**63))
 
 
 def _numbers(command: BaseCommand) -> None:

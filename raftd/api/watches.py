@@ -15,11 +15,9 @@ task.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections import defaultdict, deque
-from collections.abc import Callable, Iterable
-from itertools import accumulate, chain
-from operator import itemgetter
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self
 
@@ -31,16 +29,16 @@ from raftd.api.access import (
     Caller,
     check,
 )
+from raftd.api.audience import MAX_PASSED_BYTES, Audience, Watched
 from raftd.api.limits import within
 from raftd.api.revisions import Change, Encode, Encoded, Revisions, changes_of, unchanged
 from raftd.api.store import decode_answer
-from raftd.errors import CallFailed, Trimmed
+from raftd.errors import CallFailed, Refused, Trimmed
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.promise import Promise
-from raftd.state_machine.kv import commands
-from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
-from raftd.state_machine.kv.queries import Followed, Following, Keys, Queue, Touched
+from raftd.state_machine.kv import commands, selecting
+from raftd.state_machine.kv.queries import Followed, Following, Keys, Queue, Scope, Touched
 
 PROGRESS_INTERVAL = 5.0
 """Seconds after which a watcher without changes is told how far it has come."""
@@ -48,22 +46,22 @@ PAUSE = 0.001
 """Seconds in which changes gather before the watchers get them."""
 READ_TIMEOUT = 60.0
 RETRY_INTERVAL = 0.2
-MAX_PASSED_BYTES = 512 << 10
-"""Of changes that are encoded in one turn of the event loop. Further watchers are only woken."""
 _CHANGES = Reader(Lane.CHANGES)
-
-Watched = tuple[bytes, bool]
-"""A key, or, if True, all keys that start with it."""
-
 
 Page = tuple[int, list[Encoded]]
 """All changes up to a revision."""
 
 
+def reader_of(caller: Caller) -> Reader:
+    return _CHANGES if caller is DAEMON else Reader(Lane.WATCHERS, caller.reader.owner)
+
+
 class Watches:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._watches: defaultdict[Watched, set[Watch]] = defaultdict(set)
+        self._watches = Audience()
+        self.reporting: dict[Watch, None] = {}
+        """Watchers that have asked for their progress."""
         self._revisions = Revisions()
         self._pages: dict[tuple[Following, Encode], Promise[Page]] = {}
         self._is_looking = False
@@ -87,8 +85,7 @@ class Watches:
         check(caller, Action.READ, key, prefix=prefix)
         within("after", after, 0)
         position = self._node.applied_index if after is None else after
-        reader = _CHANGES if caller is DAEMON else Reader(Lane.WATCHERS, caller.reader.owner)
-        return Watch(self, (key, prefix), position, send_now, encode, reader)
+        return Watch(self, (key, prefix), position, send_now, encode, reader_of(caller))
 
     async def read(self, query: Following | Touched | Queue, reader: Reader = _CHANGES) -> Any:
         """What this node has applied: it asks no other. Raises Trimmed, CallFailed."""
@@ -120,78 +117,50 @@ class Watches:
             raise Trimmed(last)
 
     def add(self, watch: Watch) -> None:
-        self._watches[watch.watched].add(watch)
+        self._watches.add(watch)
         if not self._is_looking:
             self._is_looking = True
             self.seen = self._node.applied_index
             self._node.core.scheduler.in_task(self._look)
 
     def remove(self, watch: Watch) -> None:
-        watches = self._watches[watch.watched]
-        watches.discard(watch)
-        if not watches:
-            del self._watches[watch.watched]
+        self._watches.remove(watch)
+        self.reporting.pop(watch, None)
 
     async def _look(self) -> None:
         """Read new changes and pass them on, as long as anybody watches."""
         while self._watches:
+            self.reporting = {watch: None for watch in self.reporting if not watch.report()}
             if self._node.applied_index <= self.seen:
                 await self._node.core.progressed.park()
                 await trio.sleep(PAUSE)
                 continue
             try:
                 touched: Keys = await self.read(Touched(self.seen))
-                if not self._who_watch(sorted(touched.keys)):
+                scopes = self._watches.scopes(touched.keys)
+                previous = any(scope and scope.previous for scope in scopes)
+                if not scopes:
                     self.seen = touched.last
                 while self.seen < touched.last:
-                    self._pass_on(await self.read(Following(b"", True, self.seen)))
+                    self._pass_on(await self._news(previous))
             except Trimmed as error:
                 self.seen = error.first
-                for watch in chain.from_iterable(self._watches.values()):
+                for watch in self._watches:
                     watch.wake()
             except CallFailed:  # the state cannot be read now
                 await trio.sleep(RETRY_INTERVAL)
         self._is_looking = False
 
+    async def _news(self, previous: bool) -> Any:
+        if previous:
+            with suppress(Refused):  # they are large, so who wants them reads them itself
+                return await self.read(Following(b"", True, self.seen, None, MAX_PASSED_BYTES))
+        return await self.read(Following(b"", True, self.seen))
+
     def _pass_on(self, found: Followed) -> None:
         """Nothing may wait in here: a watcher that waits has always got everything up to `seen`."""
         self.seen = found.last
-        events = found.events
-        order = sorted(range(len(events)), key=lambda place: events[place].key)
-        keys = [events[place].key for place in order]
-        sizes = [0, *accumulate(size_of(events[place]) for place in order)]
-        left = MAX_PASSED_BYTES
-        for watched, (start, end) in self._who_watch(keys).items():
-            size = sizes[end] - sizes[start]
-            if size > min(left, MAX_FOLLOWED_BYTES):
-                for watch in self._watches[watched]:
-                    watch.pass_on(events[0].revision, found.last, None)
-                continue
-            left -= size
-            changes = changes_of(events[place] for place in sorted(order[start:end]))
-            first, last = changes[0].revision, changes[-1].revision
-            encoded: dict[Encode, list[Any]] = {}
-            for watch in self._watches[watched]:
-                if watch.encode not in encoded:
-                    encoded[watch.encode] = [*map(watch.encode, changes)]
-                watch.pass_on(first, last, encoded[watch.encode])
-
-    def _who_watch(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
-        """What has watchers and includes some of these sorted keys, with their start and end."""
-        lengths = {len(key) for key, prefix in self._watches if prefix}
-        candidates: Iterable[Watched] = self._watches
-        if len(keys) * (len(lengths) + 1) < len(self._watches):
-            prefixes = {(key[:length], True) for key in keys for length in lengths}
-            candidates = sorted((prefixes | {(key, False) for key in keys}) & self._watches.keys())
-        found = {}
-        for key, prefix in candidates:
-            start = bisect_left(keys, key)
-            end = bisect_right(
-                keys, key, start, key=itemgetter(slice(len(key) if prefix else None))
-            )
-            if start < end:
-                found[key, prefix] = start, end
-        return found
+        self._watches.pass_on(found)
 
 
 class Watch:
@@ -210,7 +179,13 @@ class Watch:
         self.encode = encode
         self._watches = watches
         self.watched = watched
+        self.scope: Scope | None = None
+        """Narrows `watched`. Set it before the context begins."""
+        self.admit: Callable[[], Awaitable[None]] | None = None
+        """Must return before the watcher gets anything."""
         self._send_now = send_now
+        self._asked = 0
+        """The watcher wants to know when it has got everything up to this revision."""
         self._position = position
         """All changes up to this revision have been read."""
         self._told = position
@@ -237,6 +212,23 @@ class Watch:
         if self._news is not None:
             self._news.set()
 
+    def report_at(self, revision: int) -> None:
+        """Tell the watcher as soon as it has got all changes up to `revision`. `next` then returns
+        a Change without events, unless one with events has said so."""
+        self._asked = revision
+        if not self.report():
+            self._watches.reporting[self] = None
+
+    def report(self) -> bool:
+        """End the wait for changes if that is due. Returns False if it is too early."""
+        seen = self._watches.seen
+        if seen < self._asked:
+            return False
+        if self._news is not None and not self._news.is_set():
+            self._position = max(self._position, seen)
+            self._news.set()
+        return True
+
     def pass_on(self, first: int, last: int, encoded: list[Any] | None) -> None:
         """Revisions `first` to `last` are new. If they are not encoded or cannot be sent now, or
         some were read before, `next` reads."""
@@ -253,11 +245,15 @@ class Watch:
         """The next revision with changes, or after a while how far the watch has come. Raises
         Trimmed if it is too late, and CallFailed."""
         self._current = None
+        if self.admit is not None:
+            await self.admit()
+            self.admit = None
         while not self._changes:
             await self._read()
             if self._changes:
                 break
-            if await self._has_news():
+            is_asked = self._told < self._asked <= self._position
+            if not is_asked and await self._has_news():
                 continue
             # Nobody has woken this one, so there was no change for it up to there.
             self._position = max(self._position, self._watches.seen)
@@ -284,7 +280,8 @@ class Watch:
             await self._read_page(self._position)
 
     async def _read_page(self, after: int) -> None:
-        query = Following(*self.watched, after)
+        previous_bytes = selecting.MAX_BYTES if self.scope and self.scope.previous else 0
+        query = Following(*self.watched, after, self.scope, previous_bytes)
         last, changes = await self._watches.page(query, self.encode, self._reader)
         self._position = max(self._position, last)
         self._changes += changes

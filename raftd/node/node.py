@@ -48,7 +48,7 @@ from raftd.node.peers.network import Network
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.answers import Answers
 from raftd.node.requests.forwarding import Forwarding
-from raftd.node.requests.lanes import CLIENT, Reader
+from raftd.node.requests.lanes import CLIENT, Floor, Reader
 from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -200,12 +200,18 @@ class Node:
         return self.writes.propose(body, uid=uid, timeout=timeout)
 
     def read(
-        self, query: bytes, *, stale: bool, timeout: float, reader: Reader = CLIENT
+        self,
+        query: bytes,
+        *,
+        stale: bool,
+        timeout: float,
+        reader: Reader = CLIENT,
+        floor: Floor | None = None,
     ) -> Promise[bytes]:
         """Ask the state machine. The answer is linearizable unless `stale`."""
         if (refusal := self._refusal(stale=stale)) is not None:
             return Promise.failed(refusal)
-        return self.reads.read(query, stale=stale, timeout=timeout, reader=reader)
+        return self.reads.read(query, stale=stale, timeout=timeout, reader=reader, floor=floor)
 
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
         """Why clients must ask another node; `None` if this one serves them."""

@@ -120,7 +120,7 @@ class SqliteState:
     def _results(self, cursor: sqlite3.Cursor, batch: Sequence[Committed]) -> list[bytes]:
         apply = self._tables.apply
         results = []
-        rows = self._writer.total_changes
+        rows, copied = self._writer.total_changes, self._tables.copied_bytes
         logged = 2 * database.PAGE_BYTES  # for the position and the answers
         for entry in batch:
             result = b""
@@ -130,7 +130,9 @@ class SqliteState:
             results.append(result)
         # A put changes two rows, and one of them is beside that of the last put.
         pages = (self._writer.total_changes - rows) // 2
-        self._logged_bytes += logged + pages * database.PAGE_BYTES
+        self._logged_bytes += (
+            logged + self._tables.copied_bytes - copied + pages * database.PAGE_BYTES
+        )
         return results
 
     def answers(self, node: str) -> dict[bytes, bytes]:

@@ -52,6 +52,11 @@ class Tables(Protocol):
         """For feature levels from 2 on, the statements that all nodes run when they reach it."""
         ...
 
+    @property
+    def copied_bytes(self) -> int:
+        """How much `apply` has written that was in no command. It only times checkpoints."""
+        ...
+
     def knows(self, body: bytes) -> bool:
         """Is this a kind of command that `apply` has a result for? It may still be invalid."""
         ...

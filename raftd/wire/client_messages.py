@@ -61,12 +61,28 @@ class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?"):
     timeout_ms: Counter
 
 
-class KeepAliveResponse(msgspec.Struct, frozen=True, tag="alive!"):
+class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="alive!"):
     """All leases that are not named are alive. `gone` no longer exist. `closed` cannot be kept
     alive any more; each has the reason."""
 
     gone: tuple[Counter, ...]
     closed: tuple[tuple[Counter, str], ...]
+    chosen: tuple[tuple[Counter, Counter], ...] = ()
+    """Living leases whose id a client has chosen, with their TTLs. The sender may know an earlier
+    lease by that id. There are none before feature level 2."""
+
+
+class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):
+    """How long ago was this lease kept alive? From feature level 2 on."""
+
+    id: Counter
+    granted: Counter
+
+
+class AgeResponse(msgspec.Struct, frozen=True, tag="age!"):
+    """None: the leader has not begun to count for this lease."""
+
+    age_ms: Counter | None
 
 
 class TransferRequest(msgspec.Struct, frozen=True, tag="transfer?"):
@@ -175,6 +191,7 @@ ClientRequest = (
     ForwardRequest
     | ReadIndexRequest
     | KeepAliveRequest
+    | AgeRequest
     | TransferRequest
     | ReportRequest
     | FetchRequest
@@ -186,6 +203,7 @@ ClientMessage = (
     | ForwardResponse
     | ReadIndexResponse
     | KeepAliveResponse
+    | AgeResponse
     | TransferResponse
     | ReportResponse
     | FetchResponse

@@ -115,9 +115,10 @@ async def test_a_remote_clients_name_is_stored(autojump_clock, tmp_path):
         (claim,) = await api.locks.list(None, stale=False, **ROOT)
         assert {(each.client, each.node) for each in (event, found, claim)} == {("patroni", "n1")}
         assert (await node.log_entry(lease))[0].what.endswith("(client patroni)")
-        assert await code_of(api.leases.revoke(lease, **other)) == Code.NOT_OWNER
-        assert await code_of(api.leases.close(lease, "x", **other)) == Code.NOT_OWNER
-        assert await api.leases.revoke(lease, **REMOTE)
+        local, _ = await take(api, MEMBER)
+        assert await code_of(api.leases.revoke(local, **other)) == Code.NOT_OWNER
+        assert await code_of(api.leases.close(local, "x", **other)) == Code.NOT_OWNER
+        assert await api.leases.revoke(lease, **other)
 
 
 async def test_before_the_level_only_released_commands_are_logged_in_order(

@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from raftd.api.audience import Audience
 from raftd.api.watches import Watch, Watches
 from raftd.state_machine.kv import history, outcome, transactions
 from raftd.state_machine.kv.commands import Operation, Txn
@@ -118,10 +119,10 @@ def revision_is_split(patches: Patches) -> None:
 
 @mutation("of several keys that have changed, only one is looked at", "watches")
 def one_key_is_seen(patches: Patches) -> None:
-    def who_watch(self: Watches, keys: Iterable[bytes]) -> Any:
+    def who_watch(self: Audience, keys: Iterable[bytes]) -> Any:
         return {each: (end - 1, end) for each, (_, end) in original(self, keys).items()}
 
-    original = patches.set(Watches, "_who_watch", who_watch)
+    original = patches.set(Audience, "_who_watch", who_watch)
 
 
 @mutation("a watcher that is resumed begins one revision too late", "watches")

@@ -23,6 +23,7 @@ class Words:
         "words": "CREATE TABLE words (length INTEGER, place INTEGER, word TEXT, note BLOB,"
         " PRIMARY KEY (length, place)) STRICT, WITHOUT ROWID",
     }
+    copied_bytes = 0
     upgrades: ClassVar = {2: ["CREATE TABLE later (id INTEGER PRIMARY KEY) STRICT"]}
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:

@@ -146,7 +146,9 @@ class FakeNode:
         self.answered += 1
         return result
 
-    def read(self, query: bytes, *, stale: bool, timeout: float, reader=None) -> Promise[bytes]:
+    def read(
+        self, query: bytes, *, stale: bool, timeout: float, reader=None, floor=None
+    ) -> Promise[bytes]:
         self.timeouts.append(timeout)
         self.stale.append(stale)
         return _promise(self._read, query)

@@ -105,6 +105,8 @@ messages = st.one_of(
         st.lists(counters).map(tuple),
         st.lists(st.tuples(counters, texts)).map(tuple),
     ),
+    st.builds(client_messages.AgeRequest, counters, counters),
+    st.builds(client_messages.AgeResponse, st.none() | counters),
     st.builds(client_messages.TransferRequest, st.none() | names, counters),
     st.builds(client_messages.TransferResponse, names),
     st.just(client_messages.ReportRequest()),
@@ -135,6 +137,8 @@ SAMPLES = [
     client_messages.ReadIndexResponse(7),
     client_messages.KeepAliveRequest((7, 9), 500),
     client_messages.KeepAliveResponse((7,), ((9, "maintenance"),)),
+    client_messages.AgeRequest(7, 9),
+    client_messages.AgeResponse(500),
     client_messages.TransferRequest("node2", 500),
     client_messages.TransferResponse("node2"),
     client_messages.ReportRequest(),
@@ -301,7 +305,8 @@ def test_integers_out_of_range_or_of_another_type_are_refused(message: Any) -> N
             with pytest.raises(DecodeError):
                 codec.decode(replaced(sent, path, bad))
         if not (
-            isinstance(message, client_messages.ReadIndexResponse) and path == ("message", "index")
+            isinstance(message, client_messages.ReadIndexResponse | client_messages.AgeResponse)
+            and path[0] == "message"
         ):
             with pytest.raises(DecodeError):
                 codec.decode(replaced(sent, path, None))

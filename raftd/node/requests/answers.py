@@ -13,6 +13,7 @@ from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
 from raftd.scheduler.promise import Promise
 from raftd.wire.client_messages import (
+    AgeRequest,
     ClientMessage,
     DrainRequest,
     FetchRequest,
@@ -55,6 +56,8 @@ class Answers:
                 promise = self._reads.handle_read_index(message)
             case KeepAliveRequest():
                 promise = self._leases.handle_keep_alive(message)
+            case AgeRequest():
+                promise = self._leases.handle_age(message)
             case ReportRequest():
                 promise = self._status.handle_report(message)
             case TransferRequest():

@@ -6,9 +6,11 @@ take turns, and then the processes of each user.
 
 from __future__ import annotations
 
+import math
 from enum import IntEnum
 from typing import NamedTuple
 
+from raftd.scheduler.promise import Recipient
 from raftd.scheduler.turns import Owner
 
 
@@ -29,6 +31,15 @@ THREADS = {Lane.NODE: 1, Lane.CHANGES: 2, Lane.WATCHERS: 1, Lane.CLIENTS: 2}
 class Reader(NamedTuple):
     lane: Lane
     owner: Owner = Owner(0, 0)
+
+
+class Floor(NamedTuple):
+    """A stale read first waits until `revision` is applied, or for the time `until`, and
+    until its `recipient` has room."""
+
+    revision: int
+    until: float = math.inf
+    recipient: Recipient | None = None
 
 
 NODE = Reader(Lane.NODE)

@@ -89,7 +89,15 @@ class LeaseTimes:
     def is_alive(self, id_: int) -> bool:
         """Whether a keep-alive needs nothing but a majority. Otherwise the state has to tell."""
         lease = self._leases.get(id_)
-        return not (lease is None or lease.closed or is_long(lease) or id_ in self._ends)
+        if lease is None or lease.granted != id_:  # a client may choose the same id again
+            return False
+        return not (lease.closed or is_long(lease) or id_ in self._ends)
+
+    def age_ms(self, id_: int, granted: int, now: float) -> int | None:
+        """None if the lease is not known yet."""
+        if id_ not in self._leases or self._leases[id_].granted != granted:
+            return None
+        return max(0, int((now - self._renewed[id_]) * 1000))
 
     def end_index(self, ids: Iterable[int]) -> int:
         """The last entry in the log that ends one of these leases, or 0."""

@@ -38,7 +38,13 @@ from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd
 from raftd.state_machine.kv.queries import Lease, LeasesFound
-from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse, ReadIndexRequest
+from raftd.wire.client_messages import (
+    AgeRequest,
+    AgeResponse,
+    KeepAliveRequest,
+    KeepAliveResponse,
+    ReadIndexRequest,
+)
 
 T = TypeVar("T")
 
@@ -73,7 +79,21 @@ class Leases:
             self._core, self._peers, request, self.handle_keep_alive, KeepAliveResponse, timeout
         )
 
+    async def age_ms(self, lease: Lease, timeout: float) -> int:
+        """How much of its TTL the leader has counted. Raises CallFailed."""
+        request = AgeRequest(lease.id, lease.granted)
+        answer = await at_leader(
+            self._core, self._peers, request, self.handle_age, AgeResponse, timeout
+        )
+        return lease.age_ms if answer.age_ms is None else answer.age_ms
+
     # ---- on the leader
+
+    def handle_age(self, request: AgeRequest) -> Promise[AgeResponse]:
+        if (times := self._count()) is None:
+            return Promise.failed(NoQuorum(f"{self._state.name} does not lead"))
+        age_ms = times.age_ms(request.id, request.granted, trio.current_time())
+        return Promise.done(AgeResponse(age_ms))
 
     async def run(self) -> None:
         while True:
@@ -146,7 +166,9 @@ class Leases:
             leases = await self._look_up(others, read_index)
         gone = others - {lease.id for lease in leases}
         closed = [(lease.id, lease.closed) for lease in leases if lease.closed]
-        return KeepAliveResponse(tuple(gone), tuple(closed))
+        alive = (lease for lease in leases if not lease.closed)
+        chosen = [(lease.id, lease.ttl_ms) for lease in alive if lease.id != lease.granted]
+        return KeepAliveResponse(tuple(gone), tuple(closed), tuple(chosen))
 
     async def _ask_majority(self, timeout_ms: int) -> int:
         """Return the read index when a majority has confirmed that this node still leads now."""

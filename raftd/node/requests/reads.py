@@ -18,7 +18,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import NO_LEADER, at_leader
-from raftd.node.requests.lanes import NODE, THREADS, Lane, Reader
+from raftd.node.requests.lanes import NODE, THREADS, Floor, Lane, Reader
 from raftd.raft.raft import NotLeader
 from raftd.raft.update import ReadReady
 from raftd.scheduler.promise import Promise
@@ -73,13 +73,21 @@ class Reads:
         self._sweep = Sweep(core.scheduler, self._expire)
         self._resumed: list[_Read] = []
         """Reads whose clients have room for the answer now."""
+        self._behind: dict[int, dict[_Read, float]] = {}
+        """Stale reads by the index of their floor, and until when they wait for it."""
         self._slow: dict[Lane, Turns[_Read]] = {lane: Turns() for lane in Lane}
         """Reads that need a thread."""
         self._threads = dict.fromkeys(Lane, 0)
         self._tickets: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
 
     def read(
-        self, query: bytes, *, stale: bool, timeout: float, reader: Reader = NODE
+        self,
+        query: bytes,
+        *,
+        stale: bool,
+        timeout: float,
+        reader: Reader = NODE,
+        floor: Floor | None = None,
     ) -> Promise[bytes]:
         """The state machine's answer. A `stale` read asks no other node. May fail with NoQuorum,
         Busy, Refused."""
@@ -90,18 +98,38 @@ class Reads:
         read = _Read(query, self._scheduler.now + timeout, stale, reader)
         self.waiting[read] = None
         self._sweep.watch()
-        if stale:
+        if floor is not None:
+            self._answer_from(floor, read)
+        elif stale:
             self._answer([read])
         else:
             self._queue.append(read)
             self._scheduler.soon(self._ask_for_index)
         return read
 
+    def _answer_from(self, floor: Floor, read: _Read) -> None:
+        read.index, read.recipient = floor.revision, floor.recipient
+        is_first = floor.revision not in self._behind
+        self._behind.setdefault(floor.revision, {})[read] = floor.until
+        if is_first:
+            applied = self._applier.when_applied(floor.revision)
+            applied.when_done(lambda _: self._answer([*self._behind.pop(floor.revision)]))
+
+    def _expire_floors(self, now: float) -> None:
+        for reads in [*self._behind.values()]:
+            for read, until in [*reads.items()]:
+                if min(until, read.deadline) <= now:
+                    del reads[read]
+                if until <= now:
+                    read.index = 0
+                    self._answer([read])
+
     def leader_changed(self) -> None:
         self._scheduler.soon(self._ask_for_index)
 
     def _expire(self, now: float) -> bool:
         """End the reads whose time is over. Returns whether others still wait."""
+        self._expire_floors(now)
         applied, leader = self._applier.applied_index, self._state.leader
         for read in [read for read in self.waiting if read.deadline <= now]:
             self.waiting.pop(read, None)

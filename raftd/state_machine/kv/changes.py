@@ -5,7 +5,8 @@ from __future__ import annotations
 import sqlite3
 
 from raftd.errors import Code
-from raftd.state_machine.kv.commands import MAX_LEASE_KEYS, Delete, Put
+from raftd.state_machine.kv.commands import MAX_LEASE_KEYS, Delete, Put, Remove
+from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.schema import bounds, event_id, last_event_id
 from raftd.state_machine.state_machine import Committed
 
@@ -49,6 +50,7 @@ class Changes:
 
     def __init__(self) -> None:
         self._last_was_new = False
+        self.copied_bytes = 0
 
     def put(self, cursor: sqlite3.Cursor, entry: Committed, position: int, put: Put) -> bool:
         """Returns whether the key existed before. Raises TooMuch, and then nothing was done.
@@ -86,6 +88,12 @@ class Changes:
     ) -> int:
         """Remove the first `limit` keys that start with `prefix`, and return their number."""
         return _delete(cursor, entry, position, *bounds(prefix), limit)
+
+    def remove(
+        self, cursor: sqlite3.Cursor, entry: Committed, position: int, remove: Remove, limit: int
+    ) -> int:
+        """The same for an interval."""
+        return _delete(cursor, entry, position, *between(remove.key, remove.end), limit)
 
     def trim(self, cursor: sqlite3.Cursor, revision: int) -> bool:
         """Forget what was replaced at `revision` or before. False: that was done already."""

@@ -28,6 +28,7 @@ MAX_REASON = 1000
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """What SQLite can store."""
+Signed = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 
 
 class BaseCommand(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -150,6 +151,72 @@ class LeaseClose(BaseCommand, frozen=True, tag=17):
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_REASON)]
 
 
+class Select(BaseCommand, frozen=True, tag=23):
+    """Read an interval (intervals.py): filter, sort, then limit. A query, or a part of a
+    `Transaction`.
+
+    A `limit` or `revision` up to 0, and a filter of 0, are off. Ties are in the order of their
+    keys, also if `descending`."""
+
+    key: bytes
+    end: bytes = b""
+    limit: Signed = 0
+    revision: Signed = 0
+    sort: Literal["key", "version", "created", "modified", "value"] = "key"
+    descending: bool = False
+    keys_only: bool = False
+    count_only: bool = False
+    min_modified: Signed = 0
+    max_modified: Signed = 0
+    min_created: Signed = 0
+    max_created: Signed = 0
+
+
+class Assign(BaseCommand, frozen=True, tag=24):
+    """A put in a `Transaction`. `previous`: return the version that it replaces."""
+
+    key: bytes
+    value: bytes
+    lease: Signed = 0
+    previous: bool = False
+    keep_value: bool = False
+    keep_lease: bool = False
+
+
+class Remove(BaseCommand, frozen=True, tag=25):
+    """Delete an interval, in a `Transaction`. `previous`: return what it deletes."""
+
+    key: bytes
+    end: bytes = b""
+    previous: bool = False
+
+
+class Condition(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `Compare` for all keys of an interval. One without keys is like a missing key."""
+
+    key: bytes
+    end: bytes
+    subject: Literal["value", "version", "created", "modified", "lease"]
+    sign: Sign
+    operand: Signed | bytes
+
+
+class Transaction(BaseCommand, frozen=True, tag=26):
+    """Like `Txn`, with etcd's operations. Only inside `OnBehalf`, or, if it only reads, a query."""
+
+    feature_level: ClassVar[int] = RELEASE_0_2
+    compare: tuple[Condition, ...]
+    then: tuple[Select | Assign | Remove | Transaction, ...]
+    otherwise: tuple[Select | Assign | Remove | Transaction, ...] = ()
+
+
+class Compact(BaseCommand, frozen=True, tag=27):
+    """No `Select` reads before `revision` any more (compaction.py). Only inside `OnBehalf`."""
+
+    feature_level: ClassVar[int] = RELEASE_0_2
+    revision: Signed
+
+
 class OnBehalf(BaseCommand, frozen=True, tag=21):
     """Do `command` for the entry's user, or for the remote `client`, whose name is stored with it.
 
@@ -166,7 +233,7 @@ Read = Get | Range
 Operation = Change | Read | Txn
 LeaseCommand = LeaseGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose
 Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf
-ForClient = Put | Delete | Txn | LeaseGrant | LeaseRevoke | LeaseClose
+ForClient = Put | Delete | Txn | LeaseGrant | LeaseRevoke | LeaseClose | Transaction | Compact
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
@@ -211,7 +278,7 @@ class Declined(Refused, frozen=True, tag=5):
 Result = Changed | Decided | Invalid | Refused | Declined
 
 
-def unwrapped(command: Command) -> Command:
+def unwrapped(command: Command) -> Command | ForClient:
     return command.command if isinstance(command, OnBehalf) else command
 
 

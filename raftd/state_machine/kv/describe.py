@@ -7,10 +7,14 @@ from collections.abc import Sequence
 from typing import assert_never
 
 from raftd.state_machine.kv.commands import (
+    Assign,
     Command,
+    Compact,
     Compare,
+    Condition,
     Delete,
     DeletePrefix,
+    ForClient,
     Get,
     LeaseAge,
     LeaseClose,
@@ -22,10 +26,14 @@ from raftd.state_machine.kv.commands import (
     Operation,
     Put,
     Range,
+    Remove,
+    Select,
+    Transaction,
     Trim,
     Txn,
     decode_command,
 )
+from raftd.state_machine.kv.intervals import NO_END
 
 _SHOWN = 40
 """How many characters of a key are shown."""
@@ -43,13 +51,15 @@ def describe(body: bytes) -> str:
         return f"no command of the key-value store ({_size(body)})"
 
 
-def in_words(command: Command) -> str:
+def in_words(command: Command | ForClient) -> str:
     """What `command` would do, in one line of printable characters."""
     match command:
-        case Txn():
+        case Txn() | Transaction():
             return _transaction(command)
         case OnBehalf(inner, _, client):
             return in_words(inner) + (f" (client {show(client.encode())})" if client else "")
+        case Compact():
+            return f"compact the history of etcd's clients up to revision {command.revision}"
         case Trim():
             return f"trim the history up to revision {command.revision}"
         case LeaseGrant() | LeaseRevoke() | LeaseEnd() | LeaseAge() | LeaseClose():
@@ -58,7 +68,7 @@ def in_words(command: Command) -> str:
             return _operation(command)
 
 
-def _transaction(txn: Txn) -> str:
+def _transaction(txn: Txn | Transaction) -> str:
     parts = []
     if txn.compare:
         parts.append(f"if {_listed([_condition(each) for each in txn.compare], ' and ')}")
@@ -68,7 +78,7 @@ def _transaction(txn: Txn) -> str:
     return ": ".join(parts[:2]) + "".join(f"; {part}" for part in parts[2:])
 
 
-def _operation(operation: Operation) -> str:
+def _operation(operation: Operation | Select | Assign | Remove | Transaction) -> str:  # noqa: PLR0911
     match operation:
         case Put(key, value, lease):
             return f"put {show(key)}, {_size(value)}{f', lease {lease}' if lease else ''}"
@@ -80,10 +90,28 @@ def _operation(operation: Operation) -> str:
             return f"get {show(key)}"
         case Range(prefix):
             return f"list {show(prefix)}"
-        case Txn():
+        case Select() | Assign() | Remove():
+            return _on_interval(operation)
+        case Txn() | Transaction():
             return "a transaction"
         case _ as never:
             assert_never(never)
+
+
+def _on_interval(operation: Select | Assign | Remove) -> str:
+    if isinstance(operation, Assign):
+        value = "the same value" if operation.keep_value else _size(operation.value)
+        lease = f", lease {operation.lease}" if operation.lease else ""
+        lease = ", the same lease" if operation.keep_lease else lease
+        return f"put {show(operation.key)}, {value}{lease}"
+    return f"{'get' if isinstance(operation, Select) else 'delete'} {_keys(operation)}"
+
+
+def _keys(part: Compare | Condition | Select | Remove) -> str:
+    if isinstance(part, Compare) or not part.end:
+        return show(part.key)
+    end = "on" if part.end == NO_END else f"to before {show(part.end)}"
+    return f"all keys from {show(part.key)} {end}"
 
 
 def _about_leases(command: LeaseCommand) -> str:
@@ -109,11 +137,11 @@ def _seconds(milliseconds: int) -> str:
     return f"{milliseconds / 1000:.10g} s"
 
 
-def _condition(compare: Compare) -> str:
+def _condition(compare: Compare | Condition) -> str:
     """Values are not shown: they may be secret, or long."""
     operand = compare.operand
     shown = _size(operand) if isinstance(operand, bytes) else str(operand)
-    return f"{compare.subject} of {show(compare.key)} {compare.sign} {shown}"
+    return f"{compare.subject} of {_keys(compare)} {compare.sign} {shown}"
 
 
 def _listed(parts: list[str], separator: str) -> str:

@@ -13,8 +13,19 @@ import sqlite3
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
 from raftd.state_machine.kv.changes import TooMuch, no_lease
-from raftd.state_machine.kv.commands import MAX_CHANGES, BaseCommand, Delete, DeletePrefix, Put, Txn
+from raftd.state_machine.kv.commands import (
+    MAX_CHANGES,
+    BaseCommand,
+    Delete,
+    DeletePrefix,
+    LeaseClose,
+    LeaseRevoke,
+    Put,
+    Remove,
+    Txn,
+)
 from raftd.state_machine.kv.describe import show
+from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.queries import Vet, Vetted
 from raftd.state_machine.kv.schema import bounds
 
@@ -28,7 +39,7 @@ _WHOSE = "root or the daemon's own user: use sudo"
 
 
 def concern(command: BaseCommand) -> bool:
-    """Whether `check` could refuse some part of `command`, in any state."""
+    """Whether `check` could refuse some part of a local user's `command`, in any state."""
     if isinstance(command, Put):
         return bool(command.lease or _MAY_BE_FOR_LOCK(command.key))
     if isinstance(command, Delete):
@@ -42,7 +53,15 @@ def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> No
     """Raises TooMuch if only an administrator may do `operation` now."""
     if isinstance(operation, Put) and operation.lease:
         _check_lease(cursor, daemon_uid, operation)
-    if isinstance(operation, DeletePrefix):
+    elif isinstance(operation, (LeaseRevoke, LeaseClose)):
+        # A client that chooses ids may have owned a lease with this id a moment ago.
+        for lease in operation.ids if isinstance(operation, LeaseRevoke) else (operation.id,):
+            _check_owner(cursor, daemon_uid, lease)
+    if isinstance(operation, Remove) and operation.end:
+        (keys, limits), most = between(operation.key, operation.end), MAX_CHANGES
+    elif isinstance(operation, Remove) and _MAY_BE_FOR_LOCK(operation.key):
+        (keys, limits), most = between(operation.key, b""), 1
+    elif isinstance(operation, DeletePrefix):
         keys, limits = bounds(operation.prefix)
         most = MAX_CHANGES if operation.limit is None else min(operation.limit, MAX_CHANGES)
     elif isinstance(operation, (Put, Delete)) and _MAY_BE_FOR_LOCK(operation.key):
@@ -71,12 +90,17 @@ def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
     return Vetted()
 
 
+def _check_owner(cursor: sqlite3.Cursor, daemon_uid: int, lease: int) -> bool:
+    """Returns whether the lease exists."""
+    owner = cursor.execute("SELECT uid, node FROM leases WHERE id = ?", (lease,)).fetchone()
+    if owner is not None and _is_administrators(owner[0], owner[1], daemon_uid):
+        raise TooMuch(Code.NOT_PERMITTED, f"lease {lease} belongs to {_WHOSE}")
+    return owner is not None
+
+
 def _check_lease(cursor: sqlite3.Cursor, daemon_uid: int, put: Put) -> None:
-    owner = cursor.execute("SELECT uid, node FROM leases WHERE id = ?", (put.lease,)).fetchone()
-    if owner is None:
+    if not _check_owner(cursor, daemon_uid, put.lease):
         raise no_lease(put.lease)
-    if _is_administrators(owner[0], owner[1], daemon_uid):
-        raise TooMuch(Code.NOT_PERMITTED, f"lease {put.lease} belongs to {_WHOSE}")
     if put.key.endswith(b"/%x" % put.lease):
         # The key would keep the revision that created it, and so come before the lock's holder.
         statement = "SELECT 1 FROM items WHERE key = ? AND lease != ?"

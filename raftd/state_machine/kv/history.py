@@ -9,9 +9,11 @@ import sqlite3
 from collections.abc import Iterator
 from typing import Any
 
+from raftd.errors import Code
 from raftd.state_machine.kv import writers
-from raftd.state_machine.kv.changes import trimmed
+from raftd.state_machine.kv.changes import TooMuch, trimmed
 from raftd.state_machine.kv.commands import MAX_RANGE
+from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.queries import (
     Event,
     Events,
@@ -19,6 +21,7 @@ from raftd.state_machine.kv.queries import (
     Followed,
     Following,
     History,
+    Item,
     Keys,
     Span,
     Touched,
@@ -39,6 +42,11 @@ _SCAN_FACTOR = 8
 """A scan passes so many events in the time of one step along a chain."""
 
 _EVENTS = "SELECT id, key, value, created, version, lease, uid, node, time_ms FROM events"
+_WITH_PREVIOUS = """
+SELECT new.id, new.key, new.value, new.created, new.version, new.lease, new.uid, new.node,
+  new.time_ms, old.id, old.value, old.created, old.version, old.lease
+FROM events AS new LEFT JOIN events AS old ON old.id = new.previous
+"""
 _HEADS = "SELECT event FROM items WHERE {0} UNION ALL SELECT event FROM deletions WHERE {0}"
 # ORDER BY makes the recursion take the newest of all chains next.
 _CHAINS = f"""
@@ -94,23 +102,38 @@ def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...
 
 
 def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> Followed | Trimmed:
-    """An answer has at most MAX_FOLLOWED_BYTES, or a single revision."""
+    """An answer has at most MAX_FOLLOWED_BYTES, or a single revision. Raises TooMuch."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
     last = _reach(cursor, wanted.after, applied_index)
-    keys, limits = _keys(wanted)
     events: list[Event] = []
-    total = 0
-    statement = f"{_EVENTS} WHERE id > ? AND id <= ? AND {keys} ORDER BY id"
-    rows = cursor.execute(statement, (last_event_id(wanted.after), last_event_id(last), *limits))
-    for found in map(_event, rows):
+    total = previous_bytes = 0
+    for found in _later(cursor, wanted, last):
         total += size_of(found)
         if total > MAX_FOLLOWED_BYTES and events and events[0].revision != found.revision:
-            whole = tuple(each for each in events if each.revision < found.revision)
-            return Followed(whole, found.revision - 1)
+            last = found.revision - 1
+            events = [each for each in events if each.revision <= last]
+            break
+        previous_bytes += len(found.previous.value) if found.previous else 0
+        if previous_bytes > wanted.previous_bytes:
+            raise TooMuch(
+                Code.READS_TOO_MUCH,
+                f"the values that revision {found.revision} replaced have more than"
+                f" {wanted.previous_bytes} bytes: watch without previous values, or after it",
+            )
         events.append(found)
-    return Followed(tuple(events), last)
+    return Followed(tuple(events), last, wanted.previous_bytes > 0)
+
+
+def _later(cursor: sqlite3.Cursor, wanted: Following, last: int) -> Iterator[Event]:
+    scope = wanted.scope
+    keys, limits = _keys(wanted) if scope is None else between(scope.key, scope.end)
+    which = f"WHERE new.id > ? AND new.id <= ? AND {keys.replace('key', 'new.key')} ORDER BY new.id"
+    arguments = last_event_id(wanted.after), last_event_id(last), *limits
+    if wanted.previous_bytes:
+        return map(_with_previous, cursor.execute(f"{_WITH_PREVIOUS} {which}", arguments))
+    return map(_event, cursor.execute(f"{_EVENTS} AS new {which}", arguments))
 
 
 def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
@@ -151,16 +174,33 @@ def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
 
 
 def size_of(event: Event) -> int:
-    return len(event.key) + len(event.value or b"") + EVENT_BYTES
+    size = len(event.key) + len(event.value or b"") + EVENT_BYTES
+    return size + len(event.key) + len(event.previous.value) if event.previous else size
 
 
 def _keys(wanted: History | Following) -> tuple[str, tuple[bytes, ...]]:
     return bounds(wanted.key) if wanted.prefix else ("key = ?", (wanted.key,))
 
 
-def _event(row: tuple[Any, ...]) -> Event:
+def _with_previous(row: tuple[Any, ...]) -> Event:
+    event, value, created, version, lease = row[-5:]
+    previous = event and Item(row[1], value, created, revision_of(event), version, lease)
+    return _event(row[:-5], previous)
+
+
+def _event(row: tuple[Any, ...], previous: Item | None = None) -> Event:
     event, key, value, created, version, lease, uid, writer, time_ms = row
     node, client, _ = writers.parts(writer)
     return Event(
-        revision_of(event), key, value, created, version, lease, uid, node, time_ms, client
+        revision_of(event),
+        key,
+        value,
+        created,
+        version,
+        lease,
+        uid,
+        node,
+        time_ms,
+        client,
+        previous,
     )

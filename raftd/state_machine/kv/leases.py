@@ -21,7 +21,8 @@ from raftd.state_machine.kv.commands import (
     LeaseGrant,
     LeaseRevoke,
 )
-from raftd.state_machine.kv.queries import Lease, Leases, LeasesFound
+from raftd.state_machine.kv.intervals import VISIBLE
+from raftd.state_machine.kv.queries import Keys, Lease, Leased, Leases, LeasesFound
 from raftd.state_machine.state_machine import Committed
 
 FOUNDING = 0
@@ -73,7 +74,11 @@ def begin_anew(cursor: sqlite3.Cursor, first_index: int) -> None:
     )
 
 
-def find(cursor: sqlite3.Cursor, wanted: Leases, applied_index: int) -> LeasesFound:
+def find(cursor: sqlite3.Cursor, wanted: Leases | Leased, applied_index: int) -> LeasesFound | Keys:
+    if isinstance(wanted, Leased):
+        statement = f"SELECT key FROM items WHERE lease = ? AND lease != 0 AND {VISIBLE}"  # noqa: S608
+        keys = cursor.execute(statement, (wanted.lease,))
+        return Keys(frozenset(key for (key,) in keys), applied_index)
     if wanted.ids is None:
         rows = cursor.execute(f"{_COLUMNS} ORDER BY id").fetchall()
     else:

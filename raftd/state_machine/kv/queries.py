@@ -8,7 +8,16 @@ from __future__ import annotations
 
 import msgspec
 
-from raftd.state_machine.kv.commands import MAX_RANGE, ForClient, Get, Number, Range, Read
+from raftd.state_machine.kv.commands import (
+    MAX_RANGE,
+    ForClient,
+    Get,
+    Number,
+    Range,
+    Read,
+    Select,
+    Transaction,
+)
 
 
 class Past(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -41,6 +50,14 @@ class Span(msgspec.Struct, frozen=True, array_like=True, tag=10):
     milliseconds: int
 
 
+class Scope(msgspec.Struct, frozen=True, array_like=True, gc=False, cache_hash=True):
+    """The interval that a watcher sees (intervals.py), and whether it wants `Event.previous`."""
+
+    key: bytes
+    end: bytes
+    previous: bool
+
+
 class Following(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The first changes of `key`, or of all keys that start with it, after revision `after`.
 
@@ -49,6 +66,10 @@ class Following(msgspec.Struct, frozen=True, array_like=True, tag=11):
     key: bytes
     prefix: bool
     after: int
+    scope: Scope | None = None
+    """Takes the place of `key` and `prefix`."""
+    previous_bytes: int = 0
+    """Unless 0, events have `previous`, and a revision with more bytes of these is refused."""
 
 
 class Touched(msgspec.Struct, frozen=True, array_like=True, tag=12):
@@ -82,7 +103,22 @@ class Vet(msgspec.Struct, frozen=True, array_like=True, tag=22):
     daemon_uid: int
 
 
-Query = Get | Range | Past | History | Span | Following | Touched | Leases | Locks | Queue | Vet
+class Recall(msgspec.Struct, frozen=True, array_like=True, tag=28):
+    """Like `Past`, for what a `Transaction` has read."""
+
+    quick: bool
+    reads: tuple[tuple[int, Select], ...]
+
+
+class Leased(msgspec.Struct, frozen=True, array_like=True, tag=29):
+    """The keys of a lease, without those under raftd/."""
+
+    lease: Number
+
+
+OfIntervals = Select | Transaction | Recall
+OfLeases = Leases | Leased | Locks | Queue
+Query = Get | Range | Past | History | Span | Following | Touched | OfLeases | Vet | OfIntervals
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -131,6 +167,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     node: str
     time_ms: int
     client: str = ""
+    previous: Item | None = None
 
 
 class Events(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -146,10 +183,11 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
     events: tuple[Event, ...]
     last: int
+    has_previous: bool = False
 
 
 class Keys(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """All keys that were changed up to the revision `last`."""
+    """All keys that were changed up to the revision `last`, or that a lease had then."""
 
     keys: frozenset[bytes]
     last: int
@@ -226,6 +264,35 @@ class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
     reason: str = ""
 
 
+class Found(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12):
+    """Of a `Select`: `count` is before filters and limit. Of a write: the previous versions, if it
+    asked for them, and how many keys it has changed. `revision` is never that of a past state."""
+
+    items: tuple[Item, ...]
+    count: int
+    more: bool
+    revision: int
+
+
+class Transacted(msgspec.Struct, frozen=True, array_like=True, tag=13):
+    """One result for each operation of the branch that was done."""
+
+    revision: int
+    succeeded: bool
+    results: tuple[Found | Transacted, ...]
+
+
+class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=14):
+    found: tuple[Found, ...]
+
+
+class Unanswered(msgspec.Struct, frozen=True, array_like=True, tag=15):
+    """The query is refused, with a code of raftd.errors."""
+
+    code: str
+    reason: str
+
+
 Answer = (
     Items
     | Pages
@@ -238,6 +305,10 @@ Answer = (
     | Claims
     | Queued
     | Vetted
+    | Found
+    | Transacted
+    | Recalled
+    | Unanswered
 )
 
 encode = msgspec.msgpack.encode

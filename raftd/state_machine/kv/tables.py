@@ -15,6 +15,7 @@ import msgspec
 
 from raftd.state_machine.features import unknown_command
 from raftd.state_machine.kv import (
+    compaction,
     describe,
     guards,
     history,
@@ -22,6 +23,8 @@ from raftd.state_machine.kv import (
     locks,
     reading,
     schema,
+    selecting,
+    transacting,
     transactions,
     writers,
 )
@@ -29,9 +32,9 @@ from raftd.state_machine.kv.changes import Changes, TooMuch
 from raftd.state_machine.kv.commands import (
     Changed,
     Command,
+    Compact,
     Declined,
     Delete,
-    ForClient,
     Get,
     Invalid,
     LeaseCommand,
@@ -42,6 +45,8 @@ from raftd.state_machine.kv.commands import (
     Range,
     Refused,
     Result,
+    Select,
+    Transaction,
     Trim,
     Txn,
     decode_command,
@@ -51,13 +56,16 @@ from raftd.state_machine.kv.queries import (
     Answer,
     Following,
     History,
+    Leased,
     Leases,
     Locks,
     Past,
     Query,
     Queue,
+    Recall,
     Span,
     Touched,
+    Unanswered,
     Vet,
     decode_query,
 )
@@ -66,7 +74,7 @@ from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
 _GET = encode(Get(b""))[1:2]
-_QUICK_PAST = encode(Past(True, ()))[1:3]
+_QUICK_PAST = encode(Past(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
 class KeyValueTables:
@@ -84,6 +92,10 @@ class KeyValueTables:
             return entries.apply(cursor, entry.index, entry.body or b"")
         return encode(self._apply(cursor, entry))
 
+    @property
+    def copied_bytes(self) -> int:
+        return self._changes.copied_bytes
+
     def knows(self, body: bytes) -> bool:
         """In msgpack, a command begins with the byte of a short array, and then its tag."""
         return body[1:2] in _TAGS and 0x90 < body[0] <= 0x9F
@@ -94,11 +106,14 @@ class KeyValueTables:
             wanted: Query = decode_query(query)
         except (ValueError, RecursionError) as error:
             raise ValueError(f"this is not a query of the key-value store: {error}") from error
-        return encode(self._answer(cursor, wanted, applied_index))
+        try:
+            return encode(self._answer(cursor, wanted, applied_index))
+        except TooMuch as error:
+            return encode(Unanswered(error.code, str(error)))
 
     def is_quick(self, query: bytes) -> bool:
         """In msgpack, a query begins with the byte of an array, and then its tag."""
-        return query[1:2] == _GET or query[1:3] == _QUICK_PAST
+        return query[1:2] == _GET or query[1:3] in _QUICK_PAST
 
     def describe(self, body: bytes) -> str:
         return describe.describe(body)
@@ -110,6 +125,8 @@ class KeyValueTables:
                 answer = reading.get(cursor, wanted.key, applied_index)
             case Range():
                 answer = reading.range_(cursor, wanted, applied_index)
+            case Select() | Transaction() | Recall():
+                answer = selecting.answer(cursor, wanted, applied_index)
             case Past():
                 answer = reading.past(cursor, wanted, applied_index)
             case History():
@@ -120,7 +137,7 @@ class KeyValueTables:
                 answer = history.touched(cursor, wanted, applied_index)
             case Span():
                 answer = history.span(cursor, wanted)
-            case Leases():
+            case Leases() | Leased():
                 answer = leases.find(cursor, wanted, applied_index)
             case Locks() | Queue():
                 answer = locks.find(cursor, wanted, applied_index)
@@ -156,6 +173,8 @@ class KeyValueTables:
         try:
             if isinstance(command, Txn):
                 return transactions.run(cursor, entry, command, self._changes, guard, MAX_LOCK_KEYS)
+            if isinstance(command, Transaction):
+                return transacting.run(cursor, entry, command, self._changes, guard)
             if guard is not None:
                 guard(command)
             return self._do(cursor, entry, command)
@@ -163,7 +182,10 @@ class KeyValueTables:
             return Declined(str(error), error.code)
 
     def _do(
-        self, cursor: sqlite3.Cursor, entry: Committed, command: ForClient | Trim | LeaseCommand
+        self,
+        cursor: sqlite3.Cursor,
+        entry: Committed,
+        command: Put | Delete | Txn | Trim | Compact | LeaseCommand,
     ) -> Result:
         """Raises TooMuch."""
         match command:
@@ -175,6 +197,8 @@ class KeyValueTables:
                 return Invalid(KEY_PROBLEM)
             case Trim():
                 done = self._changes.trim(cursor, min(command.revision, entry.index))
+            case Compact():
+                done = compaction.compact(cursor, entry, command.revision, self._changes)
             case Txn():
                 return transactions.run(cursor, entry, command, self._changes)
             case _:

@@ -10,6 +10,7 @@ import math
 import operator
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, assert_never
 
 from raftd.errors import Code
@@ -18,18 +19,21 @@ from raftd.state_machine.kv.changes import Changes, TooMuch
 from raftd.state_machine.kv.commands import (
     MAX_CHANGES,
     MAX_OPERATIONS,
+    Assign,
+    BaseCommand,
     Change,
     Compare,
+    Condition,
     Decided,
     Delete,
     DeletePrefix,
     Get,
     Invalid,
-    Operation,
     Put,
     Range,
     Read,
     Sign,
+    Transaction,
     Txn,
 )
 from raftd.state_machine.kv.reading import MAX_ANSWER_BYTES, measure
@@ -44,8 +48,8 @@ TOO_DEEP = f"at most {MAX_DEPTH} transactions can be inside each other"
 TOO_LONG = f"a transaction has at most {MAX_OPERATIONS} comparisons and operations"
 MAX_LOCK_KEYS = 5 * MAX_CHANGES
 """Keys under the names of all locks that one transaction compares."""
-Guard = Callable[[Change | Read], None]
-_SIGNS: Mapping[Sign, Callable[[Any, Any], bool]] = {
+Guard = Callable[[BaseCommand], None]
+SIGNS: Mapping[Sign, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
     "!=": operator.ne,
     "<": operator.lt,
@@ -102,16 +106,21 @@ def _all_or_nothing(
     changes: Changes,
     guard: Guard | None,
 ) -> tuple[int, ...]:
+    with undone_if_refused(cursor):
+        return _do_all(cursor, entry, operations, changes, guard)
+
+
+@contextmanager
+def undone_if_refused(cursor: sqlite3.Cursor) -> Iterator[None]:
     cursor.execute("SAVEPOINT txn")
     try:
-        counts = _do_all(cursor, entry, operations, changes, guard)
+        yield
     except TooMuch:
         cursor.execute("ROLLBACK TO txn")
         raise
     finally:
         if cursor.connection.in_transaction:  # or SQLite has undone all, on a full disk
             cursor.execute("RELEASE txn")
-    return counts
 
 
 def _do_all(
@@ -160,17 +169,17 @@ def _do_all(
     return tuple(counts)
 
 
-def problem_with(txn: Txn) -> str | None:
+def problem_with(txn: Txn | Transaction) -> str | None:
     """What makes `txn` invalid, whatever the store contains."""
     count, depth = 0, 0
     level = [txn]
     while level:
         depth += 1
-        inner: list[Txn] = []
+        inner: list[Txn | Transaction] = []
         for each in level:
             count += len(each.compare) + len(each.then) + len(each.otherwise)
             for part in (*each.compare, *each.then, *each.otherwise):
-                if isinstance(part, Txn):
+                if isinstance(part, (Txn, Transaction)):
                     inner.append(part)
                 elif (problem := _problem_of(part)) is not None:
                     return problem
@@ -182,10 +191,12 @@ def problem_with(txn: Txn) -> str | None:
     return None
 
 
-def _problem_of(part: Compare | Operation) -> str | None:
-    if isinstance(part, Compare) and (part.subject == "value") != isinstance(part.operand, bytes):
+def _problem_of(part: object) -> str | None:
+    if isinstance(part, (Compare, Condition)) and (part.subject == "value") != isinstance(
+        part.operand, bytes
+    ):
         return "a value is compared with bytes, all else with a number"
-    if isinstance(part, Compare | Put | Delete) and not 0 < len(part.key) <= MAX_KEY_BYTES:
+    if isinstance(part, (Compare, Put, Delete, Assign)) and not 0 < len(part.key) <= MAX_KEY_BYTES:
         return KEY_PROBLEM
     return None
 
@@ -226,7 +237,7 @@ def _is_true(cursor: sqlite3.Cursor, compare: Compare, holders: locks.Holders) -
                 found = lease
             case _ as never:
                 assert_never(never)
-    return _SIGNS[compare.sign](found, compare.operand)
+    return SIGNS[compare.sign](found, compare.operand)
 
 
 def _beginning(cursor: sqlite3.Cursor, event: int, size: int) -> bytes:

@@ -191,6 +191,7 @@ def _encode_change(change: Change) -> bytes:
 
 def _event(event: Event) -> Reply:
     fields = msgspec.structs.asdict(event)
+    del fields["previous"]
     fields["lease"] = event.lease or None
     if not event.client:
         del fields["client"]

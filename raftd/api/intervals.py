@@ -1,0 +1,181 @@
+"""The store with etcd's operations, on intervals of keys: `Intervals`.
+
+Calls are like those of raftd.api.store, and need feature level 2. Keys under raftd/ do not exist
+here: see raftd.state_machine.kv.intervals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftd import errors
+from raftd.api.access import DAEMON, Action, Caller, check_interval
+from raftd.api.answer import Answer
+from raftd.api.limits import within
+from raftd.api.revisions import Encode, unchanged
+from raftd.api.store import TIME_TO_READ, Store, decode_answer
+from raftd.api.validation import validate, validate_numbers
+from raftd.api.watches import READ_TIMEOUT, Watch, Watches, reader_of
+from raftd.errors import Code
+from raftd.node.node import Node
+from raftd.node.requests.lanes import Floor
+from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
+from raftd.state_machine.kv import compaction, transacting
+from raftd.state_machine.kv.commands import (
+    Assign,
+    Changed,
+    Compact,
+    Decided,
+    Get,
+    Put,
+    Remove,
+    Select,
+    Transaction,
+    encode,
+)
+from raftd.state_machine.kv.intervals import HIDDEN, common_prefix
+from raftd.state_machine.kv.queries import Found, Recalled, Scope, Transacted, decode_items
+
+_Done = tuple[Decided, tuple[Found, ...]]
+
+
+class Intervals:
+    def __init__(self, node: Node, store: Store, watches: Watches) -> None:
+        self._node = node
+        self._store = store
+        self._watches = watches
+        self._has_level = False
+
+    @property
+    def revision(self) -> int:
+        """The newest that this node has applied, or has answered a write with."""
+        return self._store.own_writes.revision
+
+    def check_level(self) -> None:
+        """Raises Refused while a member may still run an earlier release."""
+        if not self._has_level:
+            if reason := features.refusal(features.RELEASE_0_2, self._node.feature_level):
+                raise errors.Refused(reason, code=Code.NOT_UPGRADED)
+            self._has_level = True
+
+    def select(
+        self, select: Select, *, stale: bool, caller: Caller, timeout: float
+    ) -> Answer[Found]:
+        self.check_level()
+        key, read = select.key, self._store.read
+        if select == Select(key, b"", select.limit) and not key.startswith(HIDDEN):
+            return read(Get(key), _found, stale=stale, caller=caller, timeout=timeout)
+        validate_numbers(select)
+        # The revision may come from a node that is ahead. Only the leader knows what is future.
+        stale = stale and select.revision <= self.revision
+        return read(select, decode_answer, stale=stale, caller=caller, timeout=timeout)
+
+    def put(
+        self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
+    ) -> Answer[Changed]:
+        if lease < 0:
+            raise errors.Refused(f"there is no lease {lease}", code=Code.NO_SUCH_LEASE)
+        return self._store.change(Put(key, value, lease), caller=caller, timeout=timeout)
+
+    def transact(
+        self, txn: Transaction, *, stale: bool = False, caller: Caller, timeout: float
+    ) -> Answer[Transacted]:
+        """If no branch writes, this is a read, and may be `stale`. OutcomeUnknown also if keys were
+        changed, but the results cannot be read."""
+        self.check_level()
+        validate(txn)
+        parts = [*transacting.parts(txn)]
+        if not any(isinstance(each, (Assign, Remove)) for each in parts):
+            revisions = (each.revision for each in parts if isinstance(each, Select))
+            stale = stale and max(revisions, default=0) <= self.revision
+            return self._store.read(txn, decode_answer, stale=stale, caller=caller, timeout=timeout)
+        done: Promise[_Done] = Promise()
+        applied = self._store.propose(txn, caller=caller, timeout=timeout)
+        applied.when_done(partial(self._recall, txn, caller, trio.current_time() + timeout, done))
+        return Answer(done, lambda result: transacting.outcome(txn, *result))
+
+    def _recall(
+        self,
+        txn: Transaction,
+        caller: Caller,
+        deadline: float,
+        done: Promise[_Done],
+        applied: Promise[bytes],
+    ) -> None:
+        if (decided := self._store.decided(applied, done)) is None:
+            return
+        if (query := transacting.reads(txn, decided)) is None:
+            done.set((decided, ()))
+            return
+        self._node.read(
+            encode(query),
+            stale=True,
+            timeout=max(deadline - trio.current_time(), TIME_TO_READ),
+            reader=caller.reader,
+            floor=Floor(decided.revision, recipient=done.recipient),
+        ).when_done(partial(_recalled, decided, done))
+
+    async def compact(self, revision: int, *, caller: Caller, timeout: float) -> int:
+        """Refuse reads and new watches before `revision`. Returns the revision of this change."""
+        self.check_level()
+        changed = await self._store.change(Compact(revision), caller=caller, timeout=timeout)
+        return changed.revision
+
+    def watch(
+        self,
+        key: bytes,
+        end: bytes,
+        *,
+        after: int,
+        previous: bool,
+        caller: Caller,
+        encode: Encode = unchanged,
+        send_now: Callable[[list[Any]], bool] | None = None,
+    ) -> Watch:
+        """Like `Watches.watch`. Without `previous`, events may still have it."""
+        self.check_level()
+        check_interval(caller, Action.READ, key, end)
+        within("after", after, 0)
+        watched = common_prefix(key, end), bool(end)
+        watch = Watch(self._watches, watched, after, send_now, encode, reader_of(caller))
+        watch.scope = Scope(key, end, previous)
+        if after < self.revision:
+            watch.admit = partial(self._check_compaction, after)
+        return watch
+
+    async def _check_compaction(self, after: int) -> None:
+        """A watch may start at the revision of the last compaction."""
+        answer = await self._node.read(
+            encode(Get(compaction.KEY)),
+            stale=True,
+            timeout=READ_TIMEOUT,
+            reader=reader_of(DAEMON),
+            floor=Floor(self.revision),
+        )
+        if after < (first := compaction.revision_in(decode_items(answer).items) - 1):
+            raise errors.Trimmed(first)
+
+
+def _found(answer: bytes) -> Found:
+    found = decode_items(answer)
+    return Found(found.items, len(found.items), False, found.applied_index)
+
+
+def _recalled(decided: Decided, done: Promise[_Done], answer: Promise[bytes]) -> None:
+    try:
+        recalled: Recalled = decode_answer(answer.result())
+    except errors.CallFailed as error:
+        if any(decided.counts):
+            text = f"the transaction was done as revision {decided.revision}"
+            done.fail(errors.OutcomeUnknown(f"{text}, but its results cannot be read: {error}"))
+        elif isinstance(error, errors.Trimmed):
+            done.fail(errors.Busy("what the transaction has read was trimmed; try again"))
+        else:
+            done.fail(error)
+    else:
+        done.set((decided, recalled.found))

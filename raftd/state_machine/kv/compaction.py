@@ -1,0 +1,52 @@
+"""etcd's compaction: `compact` notes a revision, and `check` refuses to read what is older.
+
+It deletes nothing. Kubernetes compacts every five minutes, and would otherwise take the history
+away from everybody else. Only `Trim` frees space.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+from raftd.errors import Code
+from raftd.state_machine.kv import reading
+from raftd.state_machine.kv.changes import Changes, TooMuch, trimmed
+from raftd.state_machine.kv.commands import Put
+from raftd.state_machine.kv.queries import Item
+from raftd.state_machine.state_machine import Committed
+
+KEY = b"raftd/etcd/compacted"
+_DIGITS = 18
+
+
+def revision_in(found: Sequence[Item]) -> int:
+    """What a read of KEY says; -1: there was no compaction. Root may have put anything there."""
+    value = found[0].value if found else b""
+    return int(value) if len(value) <= _DIGITS and value.isdigit() else -1
+
+
+def compact(cursor: sqlite3.Cursor, entry: Committed, revision: int, changes: Changes) -> bool:
+    """Returns whether there was an earlier compaction. Raises TooMuch."""
+    if revision <= (last := _compacted(cursor)):
+        raise TooMuch(Code.TRIMMED, f"the history is compacted up to revision {last} already")
+    _check_exists(revision, entry.index - 1)
+    return changes.put(cursor, entry, 0, Put(KEY, b"%d" % revision))
+
+
+def check(cursor: sqlite3.Cursor, revision: int, newest: int) -> None:
+    """Raises TooMuch unless a `Select` may read at `revision`."""
+    if revision > 0:
+        _check_exists(revision, newest)
+        if revision < (first := max(trimmed(cursor), _compacted(cursor))):
+            raise TooMuch(Code.TRIMMED, f"the history before revision {first} was compacted")
+
+
+def _compacted(cursor: sqlite3.Cursor) -> int:
+    return revision_in(reading.get(cursor, KEY, 0).items)
+
+
+def _check_exists(revision: int, newest: int) -> None:
+    if revision > newest:
+        reason = f"there is no revision {revision} yet: the newest is {newest}"
+        raise TooMuch(Code.FUTURE_REVISION, reason)

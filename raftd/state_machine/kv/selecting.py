@@ -1,0 +1,177 @@
+"""Reads intervals of keys, now or in the past: `answer` handles each query about them.
+
+SQLite counts, filters and sorts, so Python handles only the rows of the answer. An answer is never
+cut short: one that is too large is refused.
+
+A key's versions are a chain from a `head`: its row in `items`, or in `deletions` if it was deleted
+later. A key that was deleted and made anew has several chains. Of those that had not ended at some
+event, at most one reaches back to it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable
+from time import thread_time
+
+from raftd.errors import Code
+from raftd.state_machine.kv import compaction, transacting
+from raftd.state_machine.kv.changes import TooMuch, trimmed
+from raftd.state_machine.kv.commands import Decided, Select, Transaction
+from raftd.state_machine.kv.intervals import between
+from raftd.state_machine.kv.queries import Found, Item, Recall, Recalled, Transacted, Trimmed
+from raftd.state_machine.kv.reading import Row
+from raftd.state_machine.kv.schema import REVISION, last_event_id, revision_of
+
+MAX_BYTES = 64 << 20
+"""Of one answer. Two threads make clients' answers, and a listener's budget then counts them."""
+ITEM_BYTES = 128
+"""What an item counts besides its key and value."""
+MAX_SECONDS = 2.0
+"""CPU time after which a transaction begins no further read, because others wait for the thread."""
+
+_VERSION_THEN = """CASE WHEN head.event <= :at THEN head.event ELSE (
+  WITH RECURSIVE chain (link) AS (
+    SELECT head.event UNION ALL
+    SELECT previous FROM chain JOIN events AS later ON later.id = link WHERE link > :at
+  ) SELECT min(link) FROM chain
+) END"""
+_DELETED = "deletions AS head CROSS JOIN events AS gone ON gone.id = head.event"
+_SORTED_BY = {
+    "version": "events.version",
+    "created": "events.created",
+    "modified": REVISION,
+    "value": "events.value",
+}
+_FILTERS = {
+    "min_modified": f"{REVISION} >=",
+    "max_modified": f"{REVISION} <=",
+    "min_created": "events.created >=",
+    "max_created": "events.created <=",
+}
+
+
+def answer(
+    cursor: sqlite3.Cursor, wanted: Select | Transaction | Recall, applied_index: int
+) -> Found | Transacted | Recalled | Trimmed:
+    """Raises TooMuch."""
+    reader = _Reader(cursor, applied_index)
+    if isinstance(wanted, Select):
+        return reader.select(wanted)
+    if isinstance(wanted, Recall):
+        first = trimmed(cursor)
+        if any(event < last_event_id(first) for event, _ in wanted.reads):
+            return Trimmed(first)
+        return Recalled(tuple(reader.read(select, event) for event, select in wanted.reads))
+    failed, operations = transacting.decide(cursor, wanted, transacting.Effort())
+    found = [reader.select(each) for each in operations if isinstance(each, Select)]
+    if len(found) < len(operations):
+        raise ValueError("a transaction that writes is no query")
+    return transacting.outcome(wanted, Decided(applied_index, failed, (0,) * len(found)), found)
+
+
+class _Reader:
+    """All reads of one query share its limits."""
+
+    def __init__(self, cursor: sqlite3.Cursor, applied_index: int) -> None:
+        self._cursor = cursor
+        self._applied_index = applied_index
+        self._room = MAX_BYTES
+        self._deadline = thread_time() + MAX_SECONDS
+
+    def select(self, wanted: Select) -> Found:
+        compaction.check(self._cursor, wanted.revision, self._applied_index)
+        return self.read(wanted, last_event_id(wanted.revision) if wanted.revision > 0 else None)
+
+    def read(self, wanted: Select, event: int | None) -> Found:
+        """In the state after `event`, or in the newest."""
+        if thread_time() > self._deadline:
+            reason = f"the reads of this transaction take more than {MAX_SECONDS:g} s"
+            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: read less at a time")
+        search = _Search(self._cursor, wanted, event)
+        if wanted.count_only:
+            return Found((), search.count(), False, self._applied_index)
+        most = MAX_BYTES // ITEM_BYTES + 1
+        limit = min(wanted.limit, most) if wanted.limit > 0 else most
+        items: list[Item] = []
+        more = False
+        for row in search.rows(limit + 1):
+            if len(items) == limit:
+                more = True
+                continue
+            self._room -= len(row[0]) + len(row[1]) + ITEM_BYTES
+            if self._room < 0:
+                reason = f"the answer would have more than {MAX_BYTES} bytes"
+                raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
+            items.append(Item(*row))
+        count = search.count() if more or search.filters else len(items)
+        return Found(tuple(items), count, more, self._applied_index)
+
+
+class _Search:
+    """The statements for one `Select`."""
+
+    def __init__(self, cursor: sqlite3.Cursor, wanted: Select, event: int | None) -> None:
+        self._cursor = cursor
+        self._wanted = wanted
+        self._is_past = event is not None
+        keys = between(wanted.key, wanted.end)[0].replace("key", "head.key")
+        self._keys = keys.replace("?", ":key", 1).replace("?", ":end")
+        self.filters = {name: bound for name in _FILTERS if (bound := getattr(wanted, name))}
+        self._arguments = {"key": wanted.key, "end": wanted.end, **self.filters}
+        if event is not None:
+            self._arguments |= {"at": event, "revision": revision_of(event)}
+
+    def count(self) -> int:
+        """All keys of the interval, whatever the filters say."""
+        counts = (f"(SELECT count(*) FROM {heads} WHERE {which})" for heads, which in self._heads())  # noqa: S608
+        return int(self._execute(f"SELECT {' + '.join(counts)}").fetchone()[0])
+
+    def rows(self, limit: int) -> Iterable[Row]:
+        wanted = self._wanted
+        value = "x''" if wanted.keys_only else "events.value"
+        columns = f"{value}, events.created, {REVISION}, events.version, events.lease"
+        order = "ORDER BY 1 DESC" if wanted.descending else "ORDER BY 1"
+        if wanted.sort == "key":
+            versions = self._versions(f"head.key, {columns}")
+            return self._execute(f"{versions} {order} LIMIT :limit", limit)
+        if wanted.sort == "value":
+            self._check_values()
+        # Values are fetched afterwards, or SQLite would copy all of them while it sorts.
+        versions = self._versions(f"{_SORTED_BY[wanted.sort]}, head.key, events.id")
+        ids = [row[2] for row in self._execute(f"{versions} {order}, 2 LIMIT :limit", limit)]
+        one = f"SELECT key, {columns} FROM events WHERE id = ?"  # noqa: S608
+        return (self._cursor.execute(one, (id_,)).fetchone() for id_ in ids)
+
+    def _check_values(self) -> None:
+        sizes = self._versions("length(events.value) AS size")
+        if self._execute(f"SELECT total(size) FROM ({sizes})").fetchone()[0] > MAX_BYTES:  # noqa: S608
+            reason = f"the values to sort have more than {MAX_BYTES} bytes"
+            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: sort fewer keys")
+
+    def _heads(self) -> list[tuple[str, str]]:
+        """Tables, and conditions for their rows, that give one head for each key."""
+        if not self._is_past:
+            return [("items AS head", self._keys)]
+        return [
+            ("items AS head", f"{self._keys} AND {_existed('head')}"),
+            (_DELETED, f"{self._keys} AND head.event > :at AND {_existed('gone')}"),
+        ]
+
+    def _versions(self, columns: str) -> str:
+        version = _VERSION_THEN if self._is_past else "head.event"
+        filters = "".join(f" AND {_FILTERS[name]} :{name}" for name in self.filters)
+        return " UNION ALL ".join(
+            f"SELECT {columns} FROM {heads} CROSS JOIN events ON events.id = {version}"  # noqa: S608
+            f" WHERE {which}{filters}"
+            for heads, which in self._heads()
+        )
+
+    def _execute(self, statement: str, limit: int = 0) -> sqlite3.Cursor:
+        return self._cursor.execute(statement, self._arguments | {"limit": limit})
+
+
+def _existed(table: str) -> str:
+    """A transaction reads between the events of its revision. Only there must the chain tell."""
+    created = f"{table}.created"
+    return f"({created} < :revision OR {created} = :revision AND {_VERSION_THEN} > 0)"
