@@ -56,6 +56,8 @@ class Applier:
         """How often the state was replaced by a snapshot, or that was begun."""
         self._works = False
         """Whether a task is applying entries."""
+        self._from_disk: list[Entry] = []
+        """The committed entries that this task read last. To apply them may take many steps."""
         self._snapshot_index = 0
         """A snapshot up to here is replacing the state. Until it has, nothing is applied."""
         self.on_applied: list[Callable[[Sequence[Entry], Sequence[bytes]], None]] = []
@@ -153,6 +155,7 @@ class Applier:
             async with self._core.machine_lock:
                 if self._may_apply:
                     await self._apply_some()
+        self._from_disk = []
         self._works = False
 
     @property
@@ -182,11 +185,19 @@ class Applier:
         first = self.applied_index + 1
         entries = self._log.slice(first, BATCH_BYTES)
         if entries is None:
-            return await self._in_thread(self._core.disk.read, first, self._target, BATCH_BYTES)
+            return await self._read_from_disk(first)
         count = self._target - self.applied_index
         if self._is_quick and 0 < MAX_IN_PLACE < count:
             count = MAX_IN_PLACE  # while the event loop is busy, a thread would be much slower
         return list(entries[:count])
+
+    async def _read_from_disk(self, first: int) -> list[Entry]:
+        kept = self._from_disk
+        if kept and kept[0].index <= first <= kept[-1].index:
+            return kept[first - kept[0].index :]
+        read = self._core.disk.read
+        self._from_disk = await self._in_thread(read, first, self._target, BATCH_BYTES)
+        return self._from_disk
 
     async def _apply(self, entries: list[Entry]) -> list[bytes]:
         """The results of the first entries, as many as go in one step. Waits while the disk is full
