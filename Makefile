@@ -16,13 +16,14 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-long test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
+.PHONY: help demo test test-long test-upgrade test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
 .DELETE_ON_ERROR:
 
 help:
 	@echo 'make demo    three nodes on this machine: write, read, kill the leader, look again'
 	@echo 'make test    all checks, and all tests that do not take long'
 	@echo 'make test-all   all checks and all tests; test-long: only those that take long'
+	@echo 'make test-upgrade   real nodes and programs of the earlier releases, taken from git'
 	@echo 'make test-explore   the property tests with new random examples'
 	@echo 'make check   format, lint, types, architecture; changes nothing'
 	@echo 'make fix     format, and mend what can be mended by itself'
@@ -54,6 +55,9 @@ test-all: check
 
 test-long: $(VENV)/dev.stamp
 	$(PYTEST) -m long
+
+test-upgrade: $(VENV)/dev.stamp
+	$(PYTEST) tests/upgrade/live
 
 ROUNDS_TO_EXPLORE ?= 10
 test-explore: $(VENV)/dev.stamp

@@ -211,7 +211,7 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
     rows = [
         [
             str(event["revision"]),
-            units.moment(event["time_ms"]),
+            units.moment(event["time_ms"]) if event["time_ms"] else "-",
             clean(units.who(event["uid"], event["node"])),
             _change_in_words(event),
             show(encoding.from_wire(event["key"])),

@@ -97,7 +97,11 @@ class Writer:
 def create(path: Path) -> BinaryIO:
     """Create a file for a snapshot and then `trailer`, for callers that cannot use `Writer`."""
     file = _new(path)
-    _sync_name(path)
+    try:
+        _sync_name(path)
+    except OSError:
+        file.close()
+        raise
     return file
 
 

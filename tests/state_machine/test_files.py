@@ -465,3 +465,24 @@ def test_scratch_states_are_deleted(tmp_path: Path, kind: str) -> None:
     SqliteState(state).close()
     assert [path.name for path in state.iterdir()] == ["kv.db"]
     assert (tmp_path / "other").exists()
+
+
+def test_a_checkpoint_copies_nothing_from_a_log_that_is_reset_under_it(tmp_path, monkeypatch):
+    """That is what SQLite's WAL-reset bug needs."""
+    store, file = SqliteState(tmp_path), tmp_path / "kv.db"
+    fill(store, 100)
+    database.checkpoint(file)  # all is copied, so the next commit resets the log
+    size, pragma = file.stat().st_size, database._pragma
+
+    def after_a_commit(connection, text):
+        fill(store, 500)
+        return pragma(connection, text)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(database, "_pragma", after_a_commit)
+        database.checkpoint(file)
+    assert file.stat().st_size == size
+    database.checkpoint(file)
+    assert file.stat().st_size > size
+    store.check()
+    store.close()

@@ -1,0 +1,3 @@
+"""The tests in live/ run earlier releases from git, so only `make test-upgrade` collects them."""
+
+collect_ignore = ["live"]

@@ -1,0 +1,124 @@
+"""From the second release, a cluster upgrades host by host while its clients keep working."""
+
+import json
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+from tests.system.cluster import free_port
+from tests.system.waiting import wait_until
+from tests.upgrade.live.checks import has_level_2, wait_until_equal
+from tests.upgrade.releases import CURRENT, SECOND, install, python, run
+from tests.upgrade.scenarios import cluster_of, write
+from tests.upgrade.stored import content
+
+PROGRAM = Path(__file__).with_name("program.py")
+
+
+@contextmanager
+def encrypted(release):
+    """Three nodes with the certificates that this release makes."""
+    addresses = {f"node{n}": f"tls+tcp://127.0.0.1:{free_port()}" for n in (1, 2, 3)}
+    with cluster_of(release, 3, addresses=addresses) as cluster:
+        place = cluster.directory / "tls"
+        run(release, cluster["node1"], "raftd", "certificates", "--directory", place, *addresses)
+        for node in cluster:
+            (node.directory / "tls").symlink_to(place)
+        yield cluster.start()
+
+
+def restart(cluster, node, release):
+    node.stop()
+    install(release, node)
+    cluster.start()
+
+
+def wait_for_writes(cluster, programs):
+    def count(name):
+        assert programs[name].poll() is None, f"the program on {name} has failed"
+        with cluster[name].client() as client:
+            return int(client.get(f"count/{name}", 30_000) or 0)
+
+    before = {name: count(name) for name in programs}
+    wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
+
+
+def test_host_by_host_with_writes_a_watch_and_a_lock():
+    with encrypted(SECOND) as cluster:
+        first, second, third = cluster
+        programs = {}
+        for node in cluster:
+            program = subprocess.Popen(
+                **python(SECOND, node, PROGRAM, node.name), stdin=subprocess.PIPE
+            )
+            programs[node.name] = cluster.belongings.enter_context(program)
+            cluster.belongings.callback(program.kill)
+        wait_for_writes(cluster, programs)
+        for node, release in (
+            (first, CURRENT),
+            (second, CURRENT),
+            (first, SECOND),
+            (first, CURRENT),
+        ):
+            restart(cluster, node, release)
+            wait_for_writes(cluster, programs)
+            run(SECOND, node, "raftctl", "leader", "transfer", node.name, "--timeout", "30")
+            wait_for_writes(cluster, programs)
+            run(SECOND, node, "raftctl", "snapshot", "take")
+            assert not has_level_2(node)
+        run(SECOND, third, "raftctl", "reseed", "--timeout", "30")  # from a newer leader's snapshot
+        restart(cluster, third, CURRENT)
+        wait_until(lambda: all(map(has_level_2, cluster)), "the level rises")
+        wait_for_writes(cluster, programs)
+        for program in programs.values():
+            program.stdin.close()
+            assert program.wait(60) == 0
+        wait_until_equal(cluster)
+        assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
+
+
+def test_both_releases_compute_the_same_hashes():
+    """The tables are first compared when the last member has started."""
+    with cluster_of(CURRENT, 3) as cluster:
+        new, old, _ = cluster
+        install(SECOND, old)
+        for node in (new, old):
+            node.start()
+        cluster.wait_for_leader()
+        write(SECOND, new, Random(1))
+        wait_until_equal(cluster.start(), level=1)
+        write(SECOND, old, Random(2))
+        wait_until_equal(cluster, level=1)
+
+
+def test_after_the_level_has_risen_the_earlier_release_refuses_the_directory():
+    with cluster_of(CURRENT, 1).start() as cluster:
+        (node,) = cluster
+        cluster.wait_until_writable(node)
+        wait_until(lambda: has_level_2(node), "the level rises")
+        node.kill()
+        before = content(node.data)
+        install(SECOND, node)
+        node.start()
+        node.wait_for_exit(65)
+        assert "format version 3 is newer" in node.log
+        assert content(node.data) == before
+
+
+CALLS = (
+    *("kv put a 1", "kv cas a --expect 1 2", "kv get a", "kv range", "kv history a", "kv delete a"),
+    *("lock x -- true", "locks", "status", "members", "log tail -n 1", "log info", "jobs"),
+    *("kv put b 1", "snapshot take", "snapshot list", "snapshot save backup", "version"),
+)
+
+
+def test_the_earlier_raftctl_gets_the_same_fields():
+    def fields(release):
+        with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:
+            for call in CALLS:
+                output = run(SECOND, cluster["node1"], "raftctl", "-o", "json", *call.split())
+                yield set(json.loads(output.partition("\n")[0] or "{}"))
+
+    for call, before, now in zip(CALLS, list(fields(SECOND)), list(fields(CURRENT)), strict=True):
+        assert before <= now, call

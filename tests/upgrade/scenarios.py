@@ -1,0 +1,205 @@
+"""Has real nodes of the earlier releases write data directories.
+
+Each scenario leaves its cluster stopped, and returns the keys that its clients saw last.
+"""
+
+import hashlib
+import shutil
+import tomllib
+from base64 import b64decode, b64encode
+
+from tests.system import members
+from tests.system.client import CallError
+from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.node import Node
+from tests.system.waiting import wait_until
+from tests.upgrade.releases import FIRST, SECOND, install, run
+
+KEYS = [b"key%d" % number for number in range(12)] + [b"\0\xff\n", "größe".encode(), b"k" * 4096]
+NEVER = 86_400_000
+
+
+def cluster_of(release, size, **settings):
+    usual = {**CALM, "log": "info", "check_interval_ms": 200, "limits": {"segment_bytes": 1052672}}
+    cluster = Cluster(size, **usual | settings)
+    install(release, *cluster)
+    return cluster
+
+
+def row(key, value, revision):
+    return [key.hex(), hashlib.sha256(value).hexdigest(), revision]
+
+
+def keys_of(node, *, stale=False):
+    found, after = [], {}
+    with node.client() as client:
+        while True:
+            page = client.call("KV.Range", stale=stale, **after)
+            for item in page["items"]:
+                revision = item.get("modified") or item["revision"]
+                found.append(row(b64decode(item["key"]), b64decode(item["value"]), revision))
+                after = {"after": item["key"]}
+            if not page["more"]:
+                return found
+
+
+def call(client, method, **parameters):
+    """Failed comparisons and invalid commands are in the log, too."""
+    encoded = {k: b64encode(v).decode() for k, v in parameters.items() if isinstance(v, bytes)}
+    try:
+        return client.call(method, **parameters | encoded)
+    except CallError as error:
+        if error.name not in {"CompareFailed", "Invalid"}:
+            raise
+        return {}
+
+
+def write(release, node, random, rounds=12):
+    """Every kind of command. The last one deletes a key."""
+    with node.client() as client:
+        for _ in range(rounds):
+            key, other = random.sample(KEYS, 2)
+            value = random.randbytes(random.choice((0, 1, 20)))
+            revision = call(client, "KV.Put", key=key, value=value)["revision"]
+            key = random.choice((key, other))
+            if release == FIRST:
+                tests = {"expected_revision": revision}, {"expected_value": value}, {"absent": True}
+                change = random.choice(({"value": b"swapped"}, {}))
+                call(client, "KV.CompareAndSet", key=key, **random.choice(tests), **change)
+            else:
+                name = b64encode(key).decode()
+                compare, then = [{"key": name, "modified": revision}], [{"delete": name}]
+                otherwise = [{"put": name, "value": "AA=="}]
+                call(client, "KV.Txn", compare=compare, then=then, otherwise=otherwise)
+        call(client, "KV.Put", key=b"", value=b"invalid")
+        call(client, "KV.Put", key=b"gone", value=b"soon")
+        call(client, "KV.Put", key=b"last", value=b"put")
+        call(client, "KV.Delete", key=b"gone")
+
+
+def log_tail(release, node, count):
+    everything = [] if release == FIRST else ["--all"]
+    return run(release, node, "raftctl", "log", "tail", "-n", count, *everything)
+
+
+def wait_for_level(release, node):
+    wait_until(lambda: "feature level" in log_tail(release, node, 1000), "checks are used")
+
+
+def wait_for_check(release, node):
+    """Until the log ends with a hash."""
+    wait_until(lambda: " hash " in log_tail(release, node, 1), "the nodes compare their states")
+
+
+def add_member(cluster, name, release):
+    report = members.change(cluster, "add", name, address=f"tcp://127.0.0.1:{free_port()}")
+    settings = cluster["node1"].settings | tomllib.loads(report["configuration_file"])
+    address = settings["members"][name]
+    node = Node(cluster.directory / name, settings | {"listen": address, "advertise": address})
+    cluster.nodes[name] = node
+    install(release, node)
+    node.start()
+    return node
+
+
+def uneven(release, cluster, random):
+    """Three nodes that stopped at different entries: node1 has no snapshot, node2 an early one, and
+    node4, which replaced node3, a late one. Only node4 stopped cleanly. There is a backup, too."""
+    cluster.start()
+    first, second = cluster["node1"], cluster["node2"]
+    wait_for_level(release, first)
+    write(release, first, random)
+    with first.client() as client:
+        call(client, "KV.Put", key=b"large", value=bytes(range(256)) * 3900)
+        if release == SECOND:
+            lease = call(client, "Leases.Grant", ttl_ms=NEVER)["lease"]
+            call(client, "KV.Put", key=b"leased", value=b"", lease=lease)
+    wait_for_check(release, second)
+    run(release, second, "raftctl", "snapshot", "take")
+    late = add_member(cluster, "node4", release)
+    wait_until(lambda: all(each["voter"] for each in first.wait_until_up()["members"]), "it votes")
+    members.change(cluster, "remove", "node3")
+    cluster.nodes.pop("node3").kill()
+    cluster.wait_for_leader()
+    write(release, second, random)
+    second.kill()
+    cluster.wait_until_writable(first)
+    write(release, first, random)
+    wait_for_check(release, late)
+    run(release, late, "raftctl", "snapshot", "take")
+    run(release, late, "raftctl", "snapshot", "save", cluster.directory / "backup")
+    in_backup = keys_of(late)
+    write(release, late, random)
+    keys = keys_of(first)
+    first.kill()
+    late.stop()
+    return {"keys": keys, "backup": in_backup}
+
+
+def restored(release, cluster, random):
+    """One node that was made from a backup, and has had more writes."""
+    node = cluster["node1"]
+    _live(release, cluster, random, checks=False, stop=False)
+    run(release, node, "raftctl", "snapshot", "save", node.directory / "backup")
+    node.stop()
+    shutil.rmtree(node.data)
+    run(release, node, "raftd", "restore", node.directory / "backup", "--config", node.config)
+    return {"keys": _live(release, cluster, random, checks=True)}
+
+
+def young(release, cluster, random):
+    """One node without a snapshot, at feature level 0."""
+    return {"keys": _live(release, cluster, random, checks=False)}
+
+
+def skipped(_, cluster, random):
+    """The second release has skipped the commands of the first, and has served clients."""
+    lost = _live(FIRST, cluster, random, checks=False)
+    return {"keys": _live(SECOND, cluster, random, checks=True), "skipped": lost}
+
+
+def refused(_, cluster, random):
+    """The second release has replaced the state of the first, and then stopped at its check."""
+    keys = _live(FIRST, cluster, random, checks=True)
+    install(SECOND, *cluster)
+    cluster["node1"].start()
+    cluster["node1"].wait_for_exit(65)
+    return {"keys": keys}
+
+
+def returned(_, cluster, random):
+    """The administrator saw that the second release had no keys, and went back to the first."""
+    _live(FIRST, cluster, random, checks=False)
+    _live(SECOND, cluster, random, checks=False)
+    return {"keys": _live(FIRST, cluster, random, checks=True)}
+
+
+def _live(release, cluster, random, *, checks, stop=True):
+    install(release, *cluster)
+    for node in cluster:
+        node.settings["check_interval_ms"] = 200 if checks else NEVER
+    leader = cluster.start().wait_for_leader()
+    if checks:
+        wait_for_level(release, leader)
+    write(release, leader, random)
+    if checks:
+        wait_for_check(release, leader)
+    keys = keys_of(leader)
+    cluster.wait_until_converged()
+    for node in cluster if stop else ():
+        node.stop()
+    return keys
+
+
+SCENARIOS = {
+    f"{release}-{scenario.__name__}": (release, size, scenario)
+    for size, scenario, releases in (
+        (3, uneven, (FIRST, SECOND)),
+        (1, restored, (FIRST, SECOND)),
+        (1, young, (FIRST, SECOND)),
+        (3, skipped, (SECOND,)),
+        (1, refused, (SECOND,)),
+        (1, returned, (FIRST,)),
+    )
+    for release in releases
+}
