@@ -14,6 +14,11 @@
 Administrators are root and the user that the daemon runs as. Keys under raftd/ decide where root
 runs services and jobs. Whether a write touches an administrator's lock depends on the state in
 which it is applied, so raftd.state_machine.kv.guards enforces that rule.
+
+A remote client with `rights` is limited further. It reads and writes only under its prefixes, uses
+only its own leases, and cannot compact. It lists the keys of a lease only if it may read them all,
+and revokes it only if it may write them all; the guards enforce that, too. A lease from etcd
+has no owner, so each client that may write something can use it.
 """
 
 from __future__ import annotations
@@ -24,13 +29,15 @@ from functools import cached_property
 
 import msgspec
 
-from raftd.errors import Code, NotPermitted, Refused
+from raftd.api.rights import Rights, covers, end_of
+from raftd.errors import CallFailed, Code, NotPermitted, Refused
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.turns import Owner
 from raftd.state_machine.kv import commands, intervals, queries, transacting
 from raftd.state_machine.kv.commands import BaseCommand
+from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.queries import Lease, Query
-from raftd.state_machine.kv.writers import NO_USER, is_administrator
+from raftd.state_machine.kv.writers import IMPORTED, NO_USER, is_administrator
 
 PREFIX = intervals.HIDDEN
 
@@ -42,11 +49,12 @@ class Caller(msgspec.Struct, frozen=True, dict=True):
     uid: int
     client: str = ""
     process: int = 0
+    rights: Rights | None = None
 
     @classmethod
-    def remote(cls, client: str, process: int = 0) -> Caller:
+    def remote(cls, client: str, process: int = 0, rights: Rights | None = None) -> Caller:
         assert client, "a remote client has a name"
-        return cls(NO_USER, client, process)
+        return cls(NO_USER, client, process, rights)
 
     @classmethod
     def of(cls, owner: Owner) -> Caller:
@@ -73,6 +81,7 @@ class Action(Enum):
     LEASE = "use leases"
     READ = "read keys"
     WRITE = "write keys"
+    COMPACT = "compact the history"
     INSPECT = "see the log, snapshots, or others' leases"
     ADMINISTER = "administer the cluster"
 
@@ -90,11 +99,27 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
         raise NotPermitted(f"a remote client may not {action.value}: use raftctl on a member")
     if action is Action.ADMINISTER:
         raise NotPermitted(f"only root and the daemon's own user may {action.value}: use sudo")
+    if caller.rights is not None:
+        check_interval(caller, action, key, end_of(key) if prefix else b"")
 
 
 def check_interval(caller: Caller, action: Action, key: bytes, end: bytes) -> None:
-    """Raises NotPermitted. No interval has keys under raftd/, so the same holds for each one."""
-    check(caller, action)
+    """Raises NotPermitted. No interval has keys under raftd/, so only `rights` can forbid one."""
+    rights = caller.rights
+    if rights is None:
+        return
+    if action is Action.READ or action is Action.WRITE:
+        if not covers(rights.read if action is Action.READ else rights.write, key, end):
+            raise _denial(caller, f"{action.value} {'from' if end else 'such as'} {show(key)}")
+    elif action is Action.COMPACT or (action is Action.LEASE and not rights.read):
+        raise _denial(caller, action.value)
+
+
+def _denial(caller: Caller, what: str) -> CallFailed:
+    """Clients take a denial as final, so a node with an old list sends them to another."""
+    if caller.rights is not None and not caller.rights.is_current:
+        return Refused("this node has not caught up since its start", code=Code.UNAVAILABLE)
+    return NotPermitted(f'the client "{caller.client}" may not {what}: see `raftctl clients`')
 
 
 def _check_transaction(caller: Caller, txn: commands.Transaction) -> None:
@@ -134,7 +159,7 @@ def check_command(caller: Caller, command: BaseCommand) -> None:
         case commands.Transaction():
             _check_transaction(caller, command)
         case commands.Compact():
-            check_interval(caller, Action.WRITE, b"", intervals.NO_END)
+            check(caller, Action.COMPACT)
         case commands.LeaseGrant() | commands.LeaseRevoke() | commands.LeaseClose():
             check(caller, Action.LEASE)
         case _:
@@ -164,8 +189,17 @@ def check_query(caller: Caller, query: Query) -> None:
 
 
 def may_use(caller: Caller, lease: Lease) -> bool:
-    """As in etcd, remote clients share their leases: they all have one uid."""
+    """As in etcd, remote clients with all rights share their leases: they have one uid."""
+    if caller.rights is not None and lease.client != caller.client:
+        return lease.client == IMPORTED and bool(caller.rights.write)
     return caller.is_administrator or (lease.uid == caller.uid and not lease.privileged)
+
+
+def limits_for(caller: Caller, command: BaseCommand) -> tuple[bytes, ...] | None:
+    """`OnBehalf.limits` for this command."""
+    if caller.rights is None:
+        return None
+    return caller.rights.write if isinstance(command, commands.LeaseRevoke) else ()
 
 
 def check_owner(caller: Caller, lease: Lease) -> None:

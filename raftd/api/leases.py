@@ -25,7 +25,9 @@ import trio
 from raftd.api import ttls
 from raftd.api.access import (
     DAEMON,
+    Action,
     Caller,
+    check,
     check_close,
     check_owner,
 )
@@ -174,6 +176,7 @@ class Leases:
 
     async def _find(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
         """Raises Refused if the lease belongs to another user."""
+        check(caller, Action.LEASE)
         found = await self._look_up(lease, timeout)
         if found is not None:
             check_owner(caller, found)

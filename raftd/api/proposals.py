@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from raftd import errors
-from raftd.api.access import DAEMON, Caller, check_command
+from raftd.api.access import DAEMON, Caller, check_command, limits_for
 from raftd.api.validation import validate
 from raftd.errors import Code
 from raftd.node.node import Node
@@ -74,7 +74,7 @@ class Proposals:
         is_new = caller.client or (command.feature_level and isinstance(command, ForClient))
         if is_new or ((is_guarded or may_be_refused) and self._has_level):
             assert isinstance(command, ForClient)
-            command = OnBehalf(command, DAEMON.uid, caller.client)
+            command = OnBehalf(command, DAEMON.uid, caller.client, limits_for(caller, command))
         if command.feature_level:
             reason = features.refusal(command.feature_level, self._node.feature_level)
             if reason is not None:

@@ -66,6 +66,8 @@ class RemoteLeases:
             still = await self._open((lease,), caller, _until(deadline))
             if not still or still[0].granted != found.granted:
                 return None
+        for key in attached.keys:
+            check(caller, Action.READ, key)
         left_ms = max(0, found.ttl_ms - max(1, age_ms))
         return TimeLeft(left_ms, found.ttl_ms, tuple(sorted(attached.keys)))
 

@@ -220,12 +220,15 @@ class Compact(BaseCommand, frozen=True, tag=27):
 class OnBehalf(BaseCommand, frozen=True, tag=21):
     """Do `command` for the entry's user, or for the remote `client`, whose name is stored with it.
 
-    Unless the user is root or `daemon_uid`, the guards hold (guards.py). A refusal has a code."""
+    Unless the user is root or `daemon_uid`, the guards hold (guards.py). A refusal has a code.
+    With `limits`, the client uses only its own leases, and revokes one only if each of its keys has
+    one of these prefixes."""
 
     feature_level: ClassVar[int] = RELEASE_0_2
     command: ForClient
     daemon_uid: Number
     client: str = ""
+    limits: tuple[bytes, ...] | None = None
 
 
 Change = Put | Delete | DeletePrefix

@@ -20,6 +20,7 @@ from raftd.state_machine.kv.commands import (
     DeletePrefix,
     LeaseClose,
     LeaseRevoke,
+    OnBehalf,
     Put,
     Remove,
     Txn,
@@ -73,6 +74,30 @@ def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> No
     ).fetchall():
         if _is_administrators(uid, node, daemon_uid):
             raise TooMuch(Code.NOT_PERMITTED, f"the key {_shown(key)} is for a lock of {_WHOSE}")
+
+
+def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:
+    """Like `check`, and also enforces the `limits` of a remote client."""
+    check(cursor, wanted.daemon_uid, operation)
+    if wanted.limits is None:
+        return
+    if isinstance(operation, Put) and operation.lease:
+        _check_client(cursor, wanted.client, operation.lease)
+    elif isinstance(operation, LeaseClose):
+        _check_client(cursor, wanted.client, operation.id)
+    elif isinstance(operation, LeaseRevoke):
+        for lease in operation.ids:
+            _check_client(cursor, wanted.client, lease)
+            keys = cursor.execute("SELECT key FROM items WHERE lease = ? AND lease != 0", (lease,))
+            if not all(key.startswith(wanted.limits) for (key,) in keys.fetchall()):
+                reason = f"lease {lease} has keys that this client may not delete"
+                raise TooMuch(Code.NOT_PERMITTED, reason)
+
+
+def _check_client(cursor: sqlite3.Cursor, client: str, lease: int) -> None:
+    owner = cursor.execute("SELECT node FROM leases WHERE id = ?", (lease,)).fetchone()
+    if owner is not None and writers.parts(owner[0])[1] not in {client, writers.IMPORTED}:
+        raise TooMuch(Code.NOT_PERMITTED, f"lease {lease} belongs to somebody else")
 
 
 def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:

@@ -166,7 +166,7 @@ class KeyValueTables:
     def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
         command, guard = wanted.command, None
         if not writers.is_administrator(entry.uid, wanted.daemon_uid):
-            guard = partial(guards.check, cursor, wanted.daemon_uid)
+            guard = partial(guards.check_on_behalf, cursor, wanted)
         is_daemons = guard is None and entry.uid != writers.ROOT
         if wanted.client or (is_daemons and isinstance(command, LeaseGrant)):
             entry = msgspec.structs.replace(entry, node=writers.stored(entry.node, wanted.client))

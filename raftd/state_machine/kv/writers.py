@@ -14,6 +14,8 @@ from __future__ import annotations
 ROOT = 0
 NO_USER = 2**32 - 1
 """(uid_t) -1, which Linux gives to no user."""
+IMPORTED = "(imported)"
+"""The client of what was imported from etcd, where leases have no owner."""
 
 
 def is_administrator(uid: int, daemon_uid: int) -> bool:
