@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-long test-upgrade test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
+.PHONY: help demo test test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -25,6 +25,7 @@ help:
 	@echo 'make test-all   all checks and all tests; test-long: only those that take long'
 	@echo 'make test-upgrade   real nodes and programs of the earlier releases, taken from git'
 	@echo 'make test-explore   the property tests with new random examples'
+	@echo 'make test-clients   the etcd port with real clients, and against a real etcd; QUICK=1'
 	@echo 'make check   format, lint, types, architecture; changes nothing'
 	@echo 'make fix     format, and mend what can be mended by itself'
 	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
@@ -58,6 +59,10 @@ test-long: $(VENV)/dev.stamp
 
 test-upgrade: $(VENV)/dev.stamp
 	$(PYTEST) tests/upgrade/live
+
+# It fetches the programs that it needs into the user's cache, and runs them on loopback.
+test-clients: $(VENV)/dev.stamp
+	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/clients
 
 ROUNDS_TO_EXPLORE ?= 10
 test-explore: $(VENV)/dev.stamp

@@ -6,10 +6,11 @@ with an exception of raftd.errors, which has a code. A listener has its own `Bud
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import SystemRandom
 
 from raftd.api.cluster import Cluster
+from raftd.api.endpoints import Endpoints
 from raftd.api.intervals import Intervals
 from raftd.api.keys import Keys
 from raftd.api.leases import Leases
@@ -23,10 +24,15 @@ from raftd.node.node import Node
 
 
 class Api:
-    """`reload` reads log levels and certificates again."""
+    """`reload` reads log levels and certificates again. `urls` are those of the etcd port."""
 
     def __init__(
-        self, node: Node, *, reload: Callable[[], None], files: SessionFiles | None = None
+        self,
+        node: Node,
+        *,
+        reload: Callable[[], None],
+        files: SessionFiles | None = None,
+        urls: Sequence[str] = (),
     ) -> None:
         self.store = Store(node)
         self.watches = Watches(node)
@@ -34,6 +40,7 @@ class Api:
         self.intervals = Intervals(node, self.store, self.watches)
         self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
+        self.endpoints = Endpoints(node, self.store, urls)
         self.cluster = Cluster(node, reload)
         self.members = Members(node)
         self.keys = Keys(node)

@@ -46,7 +46,7 @@ from raftd.errors import (
     Refused,
 )
 from raftd.node.node import Node
-from raftd.node.requests.lease_times import tick
+from raftd.node.requests.lease_times import MARGIN, MARGIN_PART, tick
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke
 from raftd.state_machine.kv.queries import Lease, LeasesFound
@@ -149,6 +149,11 @@ class Leases:
                 if lost := _lost(answer):
                     raise LeaseLost(lease, lost[lease])
                 return Held.since(sent, lease, found.ttl_ms)
+
+    def is_fresh(self, held: Held) -> bool:
+        """Whether a holder that counts the TTL from now on stays within the leader's margin."""
+        age = self._boot_clock() - (held.until_ms - held.ttl_ms) / 1000
+        return age <= min(MARGIN, held.ttl_ms / 1000 / MARGIN_PART) / 2
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
         """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""

@@ -2,6 +2,7 @@
 
     raftd/drained/NODE   exists while the node is drained, so that units leave its host
     raftd/boots/NODE     the host's boot id, if there are jobs: runs of earlier boots are lost
+    raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
 A drain needs no quorum. The key follows when there is one.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 import trio
 
 from raftd.api.access import DAEMON
+from raftd.api.endpoints import MEMBERS
 from raftd.api.store import Store
 from raftd.errors import CallFailed
 from raftd.node.node import Node
@@ -22,7 +24,9 @@ LOOK_INTERVAL = 10.0
 """Seconds after which a key that somebody else has changed is put right."""
 
 
-async def keep_own_keys(node: Node, store: Store, boot: bytes | None) -> None:
+async def keep_own_keys(
+    node: Node, store: Store, boot: bytes | None, urls: bytes | None = None
+) -> None:
     """Run until cancelled. `boot` is None if the boot id is not known."""
     name = node.name.encode()
     is_routine = False
@@ -30,6 +34,7 @@ async def keep_own_keys(node: Node, store: Store, boot: bytes | None) -> None:
         drained = node.core.disk.standing.drained
         try:
             await _set(store, DRAINED + name, b"" if drained else None, stale=is_routine)
+            await _set(store, MEMBERS + name, urls, stale=True)
             if boot and (await store.range(JOBS, limit=1, caller=DAEMON, timeout=TIMEOUT)).items:
                 await _set(store, BOOTS + name, boot, stale=False)
         except CallFailed:

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from raftd.config import credentials, places, say
+from raftd.config import credentials, places, port_tls, say
 from raftd.config.config import Config, ConfigError, load
 from raftd.config.credentials import CredentialsError
 from raftd.exit_status import ExitStatus
@@ -34,6 +34,11 @@ def check_config(file: Path) -> None:
             say.fail(str(error), ExitStatus.CONFIGURATION)
         if own.warning is not None:
             say.warning(own.warning)
+    if config.etcd.tls is not None:
+        try:
+            port_tls.load(config.etcd.tls)
+        except CredentialsError as error:
+            say.fail(str(error), ExitStatus.CONFIGURATION)
     width = max(len(key) for key, _ in _rows(config))
     for key, value in _rows(config):
         click.echo(f"{key:{width}}  {value}")
@@ -82,6 +87,7 @@ def _rows(config: Config) -> Iterator[tuple[str, object]]:
     yield "log", config.log
     for key, value in msgspec.structs.asdict(config.limits).items():
         yield f"limits.{key}", value
+    yield from config.etcd.rows()
 
 
 def only_configuration() -> Path:

@@ -18,6 +18,8 @@ import msgspec
 
 from raftd.config import places, settings, toml_text
 from raftd.config.credentials import TlsFiles
+from raftd.config.etcd import CHECKS as ETCD
+from raftd.config.etcd import Etcd
 from raftd.config.join import Join
 from raftd.config.settings import Wrong, show
 from raftd.wire import address
@@ -77,6 +79,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     """for encrypted connections; None if no address needs them"""
     state_trace: Path | None = None
     limits: Limits = Limits()
+    etcd: Etcd = Etcd()
     source: Path
     """the configuration file"""
     warnings: tuple[str, ...] = ()
@@ -108,7 +111,7 @@ def cluster_id(config: Config) -> bytes:
     return hashlib.sha256("\n".join([config.cluster, *members]).encode()).digest()[:16]
 
 
-_TABLES = ("members", "tls", "limits")
+_TABLES = ("members", "tls", "limits", "etcd")
 _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "segment_bytes", "an entry must fit into a segment"),
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "uncommitted_bytes", "else large entries are rejected"),
@@ -134,6 +137,7 @@ class _Reading:
         top = top or self._decode(self._content())
         declared, limited = top.pop("members", None), top.pop("limits", {})
         tls = top.pop("tls", None)
+        etcd = self._etcd(top.pop("etcd", {}))
         top.setdefault("name", self._source.stem)
         values = self._checked("", top, settings.SETTINGS, _defaults(Config))
         members = self._members(declared, joins=values.get("join") is not None)
@@ -152,6 +156,7 @@ class _Reading:
             **values,
             members=members,
             limits=Limits(**limits),
+            etcd=etcd,
             source=self._source,
             warnings=tuple(self._warnings),
         )
@@ -258,6 +263,16 @@ class _Reading:
         }
         files = self._checked("tls.", table, settings.TLS, usual)
         return TlsFiles(**files) if files.keys() == usual.keys() else None
+
+    def _etcd(self, table: object) -> Etcd:
+        if not isinstance(table, dict):
+            self._problem("etcd", "is not a table; write [etcd] on a line of its own")
+            return Etcd()
+        values = self._checked("etcd.", table, ETCD, {})
+        if values.keys() == table.keys():
+            for key, text in Etcd(**values).problems():
+                self._problem(f"etcd.{key}", text)
+        return Etcd(**values)
 
     def _members(self, table: object, *, joins: bool) -> dict[str, str]:
         if not isinstance(table, dict) or not table:

@@ -10,7 +10,7 @@ import os
 import random
 import signal
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import formats, own_keys, process
+from raftd.daemon import etcd_port, formats, own_keys, process
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.errors import Refused
@@ -70,6 +70,7 @@ def run(config: Config) -> int:
     try:
         process.refuse_to_take_over(config)
         config = process.within_files(config)
+        etcd_port.load(config)
         config, keys = own_keys.load(config)
         own = _credentials(config)
         disk, store = _open(config, own_keys.initial(keys))
@@ -199,7 +200,12 @@ async def _serve(
 ) -> None:
     """Serve clients until a signal stops the node. The node runs a little longer, to answer their
     last calls."""
-    api = Api(node, reload=reload.now, files=SessionFiles(config.data_dir / "sessions"))
+    api = Api(
+        node,
+        reload=reload.now,
+        files=SessionFiles(config.data_dir / "sessions"),
+        urls=config.etcd.advertised,
+    )
     api.leases.resume_locked()
     socket = partial(
         serve,
@@ -211,7 +217,13 @@ async def _serve(
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(socket)
-        nursery.start_soon(keep_own_keys, node, api.store, os.environb.get(b"BOOT_ID"))
+        if (make_port := etcd_port.load(config)) is not None:
+            port = make_port(scheduler, api, config.etcd)
+            reload.ports.append(port.reload)
+            await nursery.start(port.serve)
+        nursery.start_soon(
+            keep_own_keys, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
+        )
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.makes_progress)
         log.info(
@@ -263,6 +275,7 @@ class _Reload:
     def __init__(self, config: Config, manager: ServiceManager, transport: Transport) -> None:
         self._config = config
         self._manager = manager
+        self.ports: list[Callable[[], None]] = []
         self._transport = transport
 
     def now(self) -> None:
@@ -272,6 +285,8 @@ class _Reload:
             levels = configuration.load(self._config.source).log
             logs.configure(levels)
             self._renew()
+            for reload_port in self.ports:
+                reload_port()
         except (ConfigError, logs.LogSpecError) as error:
             raise Refused(f"kept the log levels: {error}") from error
         except CredentialsError as error:

@@ -59,7 +59,8 @@ def settle_memory() -> None:
 def within_files(config: Config) -> Config:
     """Lower the limit for clients if the process may not open enough files for them. The log must
     always find a free one."""
-    wanted = config.limits.connections
+    remote = config.etcd.connections if config.etcd.listen else 0
+    wanted = config.limits.connections + remote
     allowed = open_files.limit(wanted + RESERVED_FILES)
     connections = min(wanted, max(allowed - RESERVED_FILES, allowed // 2))
     if connections == wanted:
@@ -70,5 +71,9 @@ def within_files(config: Config) -> Config:
         wanted,
         wanted + RESERVED_FILES + open_files.RESERVE,
     )
+    if remote:
+        etcd = msgspec.structs.replace(config.etcd, connections=remote * connections // wanted)
+        config = msgspec.structs.replace(config, etcd=etcd)
+        connections -= etcd.connections
     limits = msgspec.structs.replace(config.limits, connections=connections)
     return msgspec.structs.replace(config, limits=limits)

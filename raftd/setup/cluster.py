@@ -19,7 +19,7 @@ from pathlib import Path
 import click
 
 from raftd import quantities
-from raftd.config import settings, toml_text
+from raftd.config import say, settings, toml_text
 from raftd.config.check_config import load_or_exit
 from raftd.config.config import Config
 from raftd.setup.certificates import certificates
@@ -63,6 +63,13 @@ def _milliseconds(text: str) -> int:
     " else Unix sockets.",
 )
 @click.option(
+    "--etcd-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="Node N serves etcd's API at http://127.0.0.1, port PORT + N - 1, to every user of this"
+    " host. etcd's clients expect 2379.",
+)
+@click.option(
     "--allow-plaintext",
     is_flag=True,
     help="Go on with a cluster in DIR that has tcp:// addresses. Needed once.",
@@ -86,6 +93,7 @@ def cluster(
     nodes: int | None,
     directory: Path,
     base_port: int | None,
+    etcd_port: int | None,
     allow_plaintext: bool,
     election_timeout_ms: tuple[int, int] | None,
     heartbeat_interval_ms: int | None,
@@ -103,7 +111,13 @@ def cluster(
         "heartbeat_interval_ms": heartbeat_interval_ms,
         "log": log,
     }
-    configs = _write_configurations(directory, members, settings_given)
+    urls = _addresses(directory, len(members), etcd_port, "http") if etcd_port else {}
+    configs = _write_configurations(directory, members, settings_given, urls)
+    if urls:
+        say.warning(
+            f"every user of this host can read and change the keys at {','.join(urls.values())};"
+            " other hosts cannot connect"
+        )
     sys.exit(supervise([_child(config) for config in configs]))
 
 
@@ -206,7 +220,7 @@ def _names_in(directory: Path) -> set[str]:
 
 
 def _write_configurations(
-    directory: Path, members: dict[str, str], given: dict[str, object]
+    directory: Path, members: dict[str, str], given: dict[str, object], urls: dict[str, str]
 ) -> list[Config]:
     """Write DIR/nodeN/raftd.toml for all nodes and read the files back. Exits if that fails."""
     first, tls = address.parse(members["node1"]), directory / "tls"
@@ -223,6 +237,8 @@ def _write_configurations(
         if first.is_encrypted:
             names = {"ca_file": "ca.pem", "cert_file": f"{name}.pem", "key_file": f"{name}.key"}
             text += "\n[tls]\n" + _toml({key: str(tls / file) for key, file in names.items()})
+        if urls:
+            text += "\n[etcd]\n" + _toml({"listen": urls[name], "allow_plaintext": True})
         _make(own)
         try:
             temporary = own / f"{CONFIGURATION}.new"

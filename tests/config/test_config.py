@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftd.config import settings
+from raftd.config import etcd, settings
 from raftd.config.config import Config, ConfigError, Limits, cluster_id, load
 from raftd.config.credentials import TlsFiles
 from tests.config_file import ALONE, ONE, THREE, loaded, problem, problems
@@ -115,8 +115,9 @@ def test_the_sample_file_has_every_setting_with_its_default(file: Path) -> None:
     top = tomllib.loads(uncommented)
     assert top.pop("limits").keys() == settings.LIMITS.keys()
     assert top.pop("tls").keys() == settings.TLS.keys()
+    assert top.pop("etcd").keys() == etcd.CHECKS.keys()
     assert top.keys() - {"members"} == settings.SETTINGS.keys()
-    found = loaded(file, uncommented)
+    found = loaded(file, re.sub(r".*/etc/raftd/etcd/.*", "", uncommented))
     assert found.tls == TlsFiles(*(Path(f"/etc/raftd/tls/{name}") for name in USUAL))
     assert msgspec.structs.replace(found, tls=loaded(file, THREE).tls) == loaded(file, THREE)
     assert tomllib.loads(sample) == {}, "all settings in it are comments"
@@ -124,7 +125,10 @@ def test_the_sample_file_has_every_setting_with_its_default(file: Path) -> None:
 
 def test_every_setting_has_a_field_and_every_field_a_check() -> None:
     fields = {field.name for field in msgspec.structs.fields(Config)}
-    assert fields - {"members", "limits", "tls", "source", "warnings"} == settings.SETTINGS.keys()
+    assert (
+        fields - {"etcd", "members", "limits", "tls", "source", "warnings"}
+        == settings.SETTINGS.keys()
+    )
     assert {field.name for field in msgspec.structs.fields(Limits)} == settings.LIMITS.keys()
 
 

@@ -22,8 +22,10 @@ MiB = 1 << 20
 class Server:
     """At the end of `with`, the clients leave, and all memory must be free again."""
 
-    def __init__(self, scheduler, handler=None, **limits):
-        self.listener = Listener(scheduler, handler or self.handle, Limits(**limits), Http2)
+    def __init__(self, scheduler, handler=None, listener=None, **limits):
+        self.listener = listener or Listener(
+            scheduler, handler or self.handle, Limits(**limits), Http2
+        )
         self.budget = self.listener.budget
         self.kept = []
         self.peak = 0

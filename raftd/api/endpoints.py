@@ -1,0 +1,134 @@
+"""What remote clients need to choose a node: `Endpoints` has members, URLs and the leader.
+
+Each node keeps its URLs in the key raftd/etcd/members/NAME (own_keys.py), after its id. So what an
+earlier member of that name, or the cluster of a backup, has left there does not count.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+import msgspec
+import trio
+
+from raftd.api.access import DAEMON, Action, Caller, check
+from raftd.api.store import Store
+from raftd.node.admin.reports import NodeReport
+from raftd.node.node import Node
+from raftd.state_machine import features
+
+MEMBERS = b"raftd/etcd/members/"
+_NEW_SECONDS = 10.0
+_PATIENCE = 0.5
+"""Seconds that a node which has just started waits for the URLs of the others. Clients keep the
+first list for minutes."""
+
+
+class Endpoint(msgspec.Struct, frozen=True):
+    """A member. `address` is for its peers, `urls` are for clients."""
+
+    id: int
+    name: str
+    address: str
+    is_voter: bool
+    urls: tuple[str, ...]
+
+
+class Endpoints:
+    """It answers from what this node knows. `urls` are this node's."""
+
+    def __init__(self, node: Node, store: Store, urls: Sequence[str] = ()) -> None:
+        self._node = node
+        self._store = store
+        self._urls = tuple(urls)
+        self._is_upgraded = False
+
+    @property
+    def cluster_id(self) -> int:
+        return self._number("", 0)
+
+    @property
+    def id(self) -> int:
+        return self._number(self._node.name, self._node.core.disk.identity.membership_index)
+
+    def id_of(self, name: str) -> int:
+        return self._number(name, self._node.core.state.configuration.since.get(name, 0))
+
+    def _number(self, name: str, membership_index: int) -> int:
+        """63 bits, because some clients have no unsigned integers."""
+        text = self._node.core.disk.identity.cluster_id + f"{name} {membership_index}".encode()
+        return int.from_bytes(hashlib.sha256(text).digest()[:8]) >> 1
+
+    @property
+    def own_value(self) -> bytes | None:
+        """What this node's key should be."""
+        return " ".join([f"{self.id:x}", *self._urls]).encode() if self._urls else None
+
+    @property
+    def term(self) -> int:
+        return self._node.core.state.current_term
+
+    @property
+    def leader(self) -> str | None:
+        """None also if it has been silent for long: a learner would never forget it."""
+        state = self._node.core.state
+        silence = self._node.core.scheduler.now - state.last_leader_contact
+        is_heard = state.leader == state.name or silence < state.settings.election_timeout[1]
+        return state.leader if is_heard else None
+
+    @property
+    def election_timeout(self) -> float:
+        """The shortest, in seconds."""
+        return self._node.core.settings.raft.election_timeout[0]
+
+    @property
+    def serves_clients(self) -> bool:
+        core = self._node.core
+        return core.health.wrong_state is None and not core.state.is_removed
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether the cluster has the feature level that remote clients need."""
+        if not self._is_upgraded:
+            self._is_upgraded = self._node.feature_level >= features.RELEASE_0_2
+        return self._is_upgraded
+
+    async def until_upgraded(self) -> None:
+        while not self.is_upgraded:
+            await self._node.core.progressed.park()
+
+    def report(self, *, caller: Caller) -> NodeReport:
+        check(caller, Action.STATUS)
+        return self._node.report()
+
+    async def probe(self, *, stale: bool, caller: Caller, timeout: float) -> None:
+        """Raises CallFailed unless this node can answer a read."""
+        check(caller, Action.STATUS)
+        await self._store.get(MEMBERS, stale=stale, caller=DAEMON, timeout=timeout)
+
+    async def members(self, *, caller: Caller, timeout: float) -> list[Endpoint]:
+        """Raises CallFailed."""
+        is_new = self.report(caller=caller).uptime_ms < _NEW_SECONDS * 1000
+        found = await self._members(timeout)
+        with trio.move_on_after(_PATIENCE):
+            while is_new and not all(each.urls for each in found):
+                await trio.sleep(_PATIENCE / 10)
+                found = await self._members(timeout)
+        return found
+
+    async def _members(self, timeout: float) -> list[Endpoint]:
+        stored = await self._store.range(MEMBERS, stale=True, caller=DAEMON, timeout=timeout)
+        rows = (item.value.decode(errors="replace").split(" ") for item in stored.items)
+        urls = {row[0]: tuple(row[1:]) for row in rows} | {f"{self.id:x}": self._urls}
+        members = self._node.core.state.configuration
+        return [
+            Endpoint(
+                self.id_of(name),
+                name,
+                members.addresses.get(name, ""),
+                members.is_voter(name),
+                urls.get(f"{self.id_of(name):x}", ()),
+            )
+            for name in members.members
+        ]

@@ -1,0 +1,303 @@
+"""One call of a method, in either protocol: `Call`. grpc.py and gateway.py add the encodings.
+
+A quick handler passes an `Answer` to `Call.answer`, which takes no task. Other handlers are
+coroutines, and are cancelled when the client leaves. A handler fails by raising an exception.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from enum import Enum, auto
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+
+import msgspec
+import trio
+
+from raftd.api.access import Caller
+from raftd.api.answer import Answer
+from raftd.etcd import status
+from raftd.etcd.messages import Message
+from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
+from raftd.http.exchange import NO_MEMORY, Exchange
+from raftd.scheduler.promise import Promise
+
+if TYPE_CHECKING:
+    from raftd.etcd.port import Port
+
+log = logging.getLogger("raftd.etcd")
+
+T = TypeVar("T")
+MAX_REQUEST_BYTES = 3 << 19
+MAX_STREAMED_BYTES = 16 << 10
+"""Of a request in a stream. The largest has two keys."""
+OUT_OF_MEMORY = Status(Grpc.UNAVAILABLE, f"raftd: {NO_MEMORY}")
+_TIMEOUT = re.compile(rb"([0-9]{1,18})([HMSmun])")
+_SECONDS = {b"H": 3600, b"M": 60, b"S": 1, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
+_CALLS_OF_TASK = 4
+"""A step of a task takes as long as so many quick calls."""
+
+
+class Kind(Enum):
+    QUICK = auto()
+    """`handler(call, request)` sees to the reply."""
+    TASK = auto()
+    """`await handler(call, request)` returns the response."""
+    RESPONSES = auto()
+    """`await handler(call, request)` sends responses."""
+    STREAM = auto()
+    """`await handler(call)` receives requests and sends responses."""
+
+
+class Method(msgspec.Struct, frozen=True):
+    """`paths` are those for JSON, after /v3/."""
+
+    name: str
+    paths: str
+    request: Any
+    handler: Callable[..., Any]
+    kind: Kind = Kind.TASK
+    needs_store: bool = True
+    writes: bool = False
+
+
+class Call(ABC):
+    HAS_LEADER: ClassVar[bytes]
+    """The header with which a client asks for an error while there is no leader."""
+    deadline = math.inf
+    size = 0
+    """Of the request."""
+    on_done: Callable[[], object] | None = None
+    """Is called when the node has answered a quick call."""
+
+    def __init__(self, port: Port, exchange: Exchange, method: Method, caller: Caller) -> None:
+        self.port = port
+        self.api = port.api
+        self.exchange = exchange
+        self.method = method
+        self.caller = caller
+        self.timeout = port.timeout
+        """Seconds for each call of raftd.api."""
+
+    # ---- what each protocol does in its own way
+
+    @staticmethod
+    @abstractmethod
+    def encode(message: Message) -> bytes: ...
+
+    @staticmethod
+    @abstractmethod
+    def merge(first: bytes, second: bytes) -> bytes:
+        """One encoded message with the fields of two."""
+
+    @abstractmethod
+    def _next_request(self) -> tuple[Message, int] | None:
+        """The message at the beginning of the body, and its length there. Raises Failure."""
+
+    @abstractmethod
+    def _respond(self, encoded: bytes) -> bool: ...
+
+    @abstractmethod
+    def _send(self, encoded: bytes) -> bool: ...
+
+    @abstractmethod
+    def end(self, outcome: Status) -> None:
+        """End a stream, or any call with an error."""
+
+    # ---- the beginning
+
+    @property
+    def needs_leader(self) -> bool:
+        return self.exchange.headers.get(self.HAS_LEADER) == b"true"
+
+    def begin(self) -> None:
+        if (timeout := self.exchange.headers.get(b"grpc-timeout")) is not None:
+            if (match := _TIMEOUT.fullmatch(timeout)) is None:
+                self.fail(invalid("grpc-timeout must be digits and one of H M S m u n"))
+                return
+            seconds = int(match[1]) * _SECONDS[match[2]]
+            self.deadline = self.port.scheduler.now + seconds
+            self.timeout = min(self.timeout, seconds)
+        if self.method.needs_store and not self.api.endpoints.is_upgraded:
+            self.spawn(self._begin_when_upgraded)
+        else:
+            self._begin()
+
+    async def _begin_when_upgraded(self) -> None:
+        """A new cluster needs a moment, and clients that were started with it should not fail."""
+        with trio.move_on_after(self.timeout):
+            await self.api.endpoints.until_upgraded()
+            self.port.scheduler.soon(self._begin)
+            return
+        self.end(status.NOT_CAPABLE if self.api.endpoints.leader else status.NO_LEADER)
+
+    def _begin(self) -> None:
+        if self.needs_leader and self.api.endpoints.leader is None:
+            self.end(status.NO_LEADER)
+        elif self.method.kind is Kind.STREAM:
+            self.spawn(self._run)
+        elif not self.exchange.is_gone:
+            self._take_request()
+
+    def _take_request(self) -> None:
+        exchange = self.exchange
+        exchange.on_input = exchange.waiting_since = None
+        if exchange.problem:
+            self.fail(_failure(*exchange.problem))
+        elif not exchange.is_complete:
+            exchange.expect_more()
+            exchange.on_input = self._more_input
+        elif self.method.writes:
+            self.size = len(exchange.body)
+            self.port.gate.enter(self)
+        else:
+            self.dispatch()
+
+    def _more_input(self) -> None:
+        if self.exchange.is_complete or self.exchange.problem:
+            self._take_request()
+
+    def dispatch(self) -> bool:
+        """Pass the only request to the handler. Returns False if the call has failed at once."""
+        try:
+            request = self._only_request()
+            if self.method.kind is Kind.QUICK:
+                self.method.handler(self, request)
+            else:
+                self.spawn(partial(self._run, request))
+        except Exception as error:
+            self.fail(error)
+            return False
+        return True
+
+    def _only_request(self) -> Message:
+        found = self._next_request()
+        if found is None:
+            raise invalid("the request has no complete message")
+        self.exchange.body.clear()  # it still counts against the budget, for the decoded request
+        return found[0]
+
+    # ---- quick handlers
+
+    def answer(self, answer: Answer[T], then: Callable[[Call, T], object]) -> None:
+        """Call `then` with the answer's value. It replies."""
+        self.exchange.retain()
+        if self.on_done is None:  # else others wait for this call, so it may not wait for room
+            answer.promise.recipient = self.exchange
+        answer.promise.when_done(partial(self._answered, answer.decode, then))
+
+    def _answered(
+        self, decode: Callable[[Any], T], then: Callable[[Call, T], object], done: Promise[Any]
+    ) -> None:
+        try:
+            if not self.exchange.is_gone:
+                then(self, decode(done.result()))
+        except Exception as error:
+            self.fail(error)
+        self.exchange.release()
+        if self.on_done is not None:
+            self.on_done()
+
+    def reply(self, response: Message) -> None:
+        self.reply_encoded(self.encode(response))
+
+    def reply_encoded(self, encoded: bytes) -> None:
+        if not self._respond(encoded):
+            self.end(self.no_memory_for(len(encoded)))
+
+    def no_memory_for(self, size: int) -> Status:
+        if size <= self.exchange.connection.limits.memory_bytes // 2:
+            return OUT_OF_MEMORY
+        text = f"raftd: the response has {size} bytes, which is too many; set a limit"
+        return Status(Grpc.RESOURCE_EXHAUSTED, text)
+
+    def fail(self, error: Exception) -> None:
+        log.debug("%s of %s failed: %s", self.method.name, self.caller.client, error)
+        self.end(status_of(error))
+        error.__traceback__ = None  # or the request would wait for the garbage collector
+
+    # ---- handlers that are coroutines
+
+    def spawn(self, work: Callable[[], Awaitable[object]]) -> None:
+        """Run `work` until the client leaves, its deadline comes, or the port ends the call."""
+        if not self.exchange.is_gone:
+            scope = trio.CancelScope(deadline=self.deadline)
+            self.exchange.on_close = scope.cancel
+            self.exchange.retain()
+            self.port.scheduler.in_task(self._supervise, work, scope)
+
+    async def _supervise(
+        self, work: Callable[[], Awaitable[object]], scope: trio.CancelScope
+    ) -> None:
+        try:
+            with scope:
+                await self.turn()
+                await work()
+            if scope.cancelled_caught:
+                self.end(status.DEADLINE)
+        except Exception as error:
+            self.fail(error)
+        finally:
+            self.exchange.release()
+
+    async def _run(self, *request: Message) -> None:
+        if self.method.kind is Kind.TASK:
+            self.reply(await self.method.handler(self, *request))
+            return
+        with self.port.lasting(self):
+            await self.method.handler(self, *request)
+        self.end(status.OK)
+
+    async def turn(self, calls: int = _CALLS_OF_TASK) -> None:
+        connection = self.exchange.connection
+        await connection.poller.turn(connection.owner, calls)
+
+    def receive_now(self) -> Message | None:
+        """The next request of a stream, if it has arrived. Raises Failure."""
+        exchange = self.exchange
+        if exchange.problem:
+            raise _failure(*exchange.problem)
+        if exchange.body and (found := self._next_request()) is not None:
+            exchange.consume(found[1])
+            return found[0]
+        if exchange.body:
+            if exchange.is_complete:
+                raise invalid("the request ends within a message")
+            exchange.expect_more()
+        return None
+
+    async def receive(self) -> Message | None:
+        """The next request of a stream, or None at their end. Raises Failure."""
+        await self.turn()
+        while (request := self.receive_now()) is None and not self.exchange.is_complete:
+            news = trio.Event()
+            self.exchange.on_input = news.set
+            await news.wait()
+        return request
+
+    async def room(self) -> None:
+        while not self.exchange.has_room:
+            if self.exchange.is_gone:
+                raise Failure(status.STOPPED)
+            room = trio.Event()
+            self.exchange.when_room(room.set)
+            await room.wait()
+
+    def send_now(self, encoded: bytes) -> None:
+        """The stream ends if there is no memory: it never goes on without a response."""
+        if not self._send(encoded):
+            self.end(self.no_memory_for(len(encoded)))
+
+    async def send(self, response: Message) -> None:
+        await self.room()
+        self.send_now(self.encode(response))
+
+
+def _failure(http_status: int, text: str) -> Failure:
+    if http_status == 413:
+        return Failure(status.TOO_LARGE)
+    return Failure(Status(Grpc.UNAVAILABLE, f"raftd: {text}"))

@@ -1,0 +1,145 @@
+"""What clients ask about the cluster: members, status, alarms, version and health."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from urllib.parse import parse_qs
+
+import msgspec
+
+from raftd.api.endpoints import Endpoint
+from raftd.config.settings import Wrong
+from raftd.config.urls import Url, parse_url
+from raftd.errors import CallFailed
+from raftd.etcd import status
+from raftd.etcd.call import Call
+from raftd.etcd.gateway import JSON
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.http.connection import Client
+from raftd.http.exchange import TEXT
+from raftd.wire import address
+
+VERSION = "3.5.16"
+"""Clients choose features by it. Kubernetes sends progress requests from 3.5.13 on."""
+CLUSTER_VERSION = "3.5.0"
+
+
+async def member_list(call: Call, _: Message) -> Message:
+    """It needs no leader."""
+    members = await call.api.endpoints.members(caller=call.caller, timeout=call.timeout)
+    response = pb.MemberListResponse(header=call.port.header(0))
+    urls = client_urls(members, call.api.cluster.name, call.exchange.connection.client)
+    for member in members:
+        response.members.add(
+            ID=member.id,
+            name=member.name,
+            peerURLs=[member.address] if member.address else [],
+            clientURLs=urls[member.name],
+            isLearner=not member.is_voter,
+        )
+    return response
+
+
+def client_urls(members: Sequence[Endpoint], own: str, client: Client) -> dict[str, list[str]]:
+    """Clients connect to these from then on, so each gets only those that it can use."""
+    found = {each.name: _reachable(each, client, is_own=each.name == own) for each in members}
+    # If this node advertises only the other scheme, there is a proxy before it.
+    schemes = {url.is_encrypted for url in found.get(own, ())}
+    is_encrypted = schemes.pop() if len(schemes) == 1 else client.is_encrypted
+    chosen = {}
+    for name, urls in found.items():
+        usable = [url for url in urls if url.is_encrypted == is_encrypted]
+        chosen[name] = [*map(str, [url for url in usable if not url.is_loopback] or usable)]
+    return chosen
+
+
+def _reachable(member: Endpoint, client: Client, *, is_own: bool) -> list[Url]:
+    if not member.urls:
+        return []
+    peer = address.parse(member.address) if member.address else None
+    host, is_here = client.local_host, True
+    if peer is not None and not (peer.path or peer.is_loopback):
+        host, is_here = peer.host, is_own
+    is_local = client.host == client.local_host or Url(client.host, 0).is_loopback
+    return [
+        msgspec.structs.replace(url, host=host) if url.is_wildcard else url
+        for url in _parsed(member.urls)
+        if not url.is_loopback or (is_here and is_local)
+    ]
+
+
+def _parsed(urls: Sequence[str]) -> Iterator[Url]:
+    for url in urls:
+        with suppress(Wrong):  # an administrator can write anything into the key
+            yield parse_url(url)
+
+
+def node_status(call: Call, _: Message) -> None:
+    endpoints = call.api.endpoints
+    report = endpoints.report(caller=call.caller)
+    problems = [report.problem, None if report.leader else status.NO_LEADER.text]
+    response = pb.StatusResponse(
+        header=call.port.header(),
+        version=VERSION,
+        dbSize=report.disk_used_bytes,
+        dbSizeInUse=report.disk_used_bytes,
+        leader=endpoints.id_of(report.leader) if report.leader else 0,
+        raftIndex=report.commit_index,
+        raftTerm=report.term,
+        raftAppliedIndex=report.applied_index,
+        errors=[each for each in problems if each],
+        isLearner=report.role == "learner",
+    )
+    call.reply(response)
+
+
+def alarm(call: Call, request: Message) -> None:
+    """There is no quota, and so no alarm to list or to disarm."""
+    if request.action == pb.AlarmAction.ACTIVATE:
+        raise Failure(
+            Status(Grpc.UNIMPLEMENTED, "raftd: there are no alarms: see `raftctl status`")
+        )
+    call.reply(pb.HeaderResponse(header=call.port.header()))
+
+
+def defragment(call: Call, _: Message) -> None:
+    """SQLite uses free pages again."""
+    call.reply(pb.HeaderResponse())
+
+
+def auth_status(call: Call, _: Message) -> None:
+    call.reply(pb.AuthStatusResponse(header=call.port.header(), authRevision=1))
+
+
+def version(call: Call, _: Message) -> None:
+    call.reply_encoded(msgspec.json.encode({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}))
+
+
+def health(call: Call, _: Message) -> None:
+    """/health, /readyz and /livez."""
+    path, _, query = call.exchange.path.decode("latin-1").partition("?")
+    stale = path == "/livez" or parse_qs(query).get("serializable") == ["true"]
+
+    async def check() -> None:
+        reason = await _why_unhealthy(call, stale=stale)
+        code = 503 if reason else 200
+        if path == "/health":
+            body = {"health": "false" if reason else "true", "reason": reason}
+            call.exchange.respond(code, JSON, msgspec.json.encode(body))
+        else:
+            call.exchange.respond(code, TEXT, f"{reason or 'ok'}\n".encode())
+
+    call.spawn(check)
+
+
+async def _why_unhealthy(call: Call, *, stale: bool) -> str:
+    endpoints = call.api.endpoints
+    if not stale and endpoints.leader is None:
+        return "RAFT NO LEADER"
+    try:
+        await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
+    except CallFailed as error:
+        return f"RANGE ERROR:{error}"
+    return "" if stale or endpoints.is_upgraded else status.NOT_CAPABLE.text

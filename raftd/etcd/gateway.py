@@ -1,0 +1,96 @@
+"""The JSON gateway: `JsonCall`.
+
+A stream of requests is JSON values, one after the other. A stream of responses has a line for each,
+{"result": ...}, and may end with {"error": ...}. Errors have the fields of all versions of etcd.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+import msgspec
+
+from raftd.etcd import status
+from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call, Kind
+from raftd.etcd.json_form import first_value, from_json, to_json
+from raftd.etcd.messages import Message
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.http.exchange import Headers
+
+JSON: Headers = ((b"content-type", b"application/json"),)
+_HTTP = {
+    Grpc.UNKNOWN: HTTPStatus.INTERNAL_SERVER_ERROR,
+    Grpc.INVALID_ARGUMENT: HTTPStatus.BAD_REQUEST,
+    Grpc.DEADLINE_EXCEEDED: HTTPStatus.GATEWAY_TIMEOUT,
+    Grpc.NOT_FOUND: HTTPStatus.NOT_FOUND,
+    Grpc.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
+    Grpc.RESOURCE_EXHAUSTED: HTTPStatus.TOO_MANY_REQUESTS,
+    Grpc.FAILED_PRECONDITION: HTTPStatus.BAD_REQUEST,
+    Grpc.OUT_OF_RANGE: HTTPStatus.BAD_REQUEST,
+    Grpc.UNIMPLEMENTED: HTTPStatus.NOT_IMPLEMENTED,
+    Grpc.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
+}
+
+
+class JsonCall(Call):
+    HAS_LEADER = b"grpc-metadata-hasleader"
+
+    @staticmethod
+    def encode(message: Message) -> bytes:
+        return msgspec.json.encode(to_json(message))
+
+    @staticmethod
+    def merge(first: bytes, second: bytes) -> bytes:
+        return b"%s,%s" % (first[:-1], memoryview(second)[1:])
+
+    def _next_request(self) -> tuple[Message, int] | None:
+        if self.method.kind is Kind.STREAM:
+            return self._next_in_stream()
+        value, end = first_value(self.exchange.body.strip() or b"{}")
+        request = from_json(self.method.request, value)
+        if end > MAX_REQUEST_BYTES and request.ByteSize() > MAX_REQUEST_BYTES:
+            raise Failure(status.TOO_LARGE)
+        return request, end
+
+    def _next_in_stream(self) -> tuple[Message, int] | None:
+        exchange = self.exchange
+        data = exchange.body[:MAX_STREAMED_BYTES]
+        may_grow = len(data) < MAX_STREAMED_BYTES
+        if may_grow and data.isspace():
+            exchange.consume(len(data))
+            return None
+        try:
+            value, end = first_value(data)
+        except Failure:
+            if not may_grow:
+                raise Failure(status.TOO_LARGE) from None
+            if exchange.is_complete:
+                raise
+            return None
+        return from_json(self.method.request, value), end
+
+    def _respond(self, encoded: bytes) -> bool:
+        return self.exchange.respond(200, JSON, encoded)
+
+    def _send(self, encoded: bytes) -> bool:
+        if not self.exchange.has_begun:
+            self.exchange.begin(200, JSON)
+        return self.exchange.send(b'{"result":%s}\n' % encoded)
+
+    def end(self, outcome: Status) -> None:
+        http, body = HTTPStatus.OK, b""
+        if outcome.code:
+            http = _HTTP[outcome.code]
+            body = msgspec.json.encode(self._error(outcome, http)) + b"\n"
+        if self.exchange.has_begun:
+            self.exchange.send(body)
+            self.exchange.end()
+        else:
+            self.exchange.respond(http, JSON, body)
+
+    def _error(self, outcome: Status, http: HTTPStatus) -> object:
+        error = {"code": outcome.code, "message": outcome.text}
+        if self.method.kind in {Kind.QUICK, Kind.TASK}:
+            return {"error": outcome.text, **error}
+        older = {"grpc_code": outcome.code, "http_code": http, "http_status": http.phrase}
+        return {"error": older | error}

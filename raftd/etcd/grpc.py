@@ -1,0 +1,74 @@
+"""gRPC on HTTP/2: `GrpcCall`.
+
+Each message has five bytes before it: whether it is compressed, and its length. The status is in
+the trailers, or in the headers if there is no message.
+"""
+
+from __future__ import annotations
+
+import string
+import struct
+from urllib.parse import quote
+
+from google.protobuf.message import DecodeError
+
+from raftd.etcd import status
+from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call, Kind
+from raftd.etcd.messages import Message
+from raftd.etcd.status import Failure, Grpc, Status, invalid
+from raftd.http.exchange import Headers
+
+CONTENT_TYPE = b"application/grpc"
+_PREFIX = struct.Struct(">BI")
+_HEADERS: Headers = ((b"content-type", CONTENT_TYPE),)
+_OK: Headers = ((b"grpc-status", b"0"),)
+_UNESCAPED = " " + string.punctuation.replace("%", "")
+_MAX_TEXT = 500
+_COMPRESSED = Status(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; turn it off")
+
+
+class GrpcCall(Call):
+    HAS_LEADER = b"hasleader"
+
+    @staticmethod
+    def encode(message: Message) -> bytes:
+        encoded: bytes = message.SerializeToString()
+        return encoded
+
+    @staticmethod
+    def merge(first: bytes, second: bytes) -> bytes:
+        return first + second
+
+    def _next_request(self) -> tuple[Message, int] | None:
+        body = self.exchange.body
+        if len(body) < _PREFIX.size:
+            return None
+        is_compressed, length = _PREFIX.unpack_from(body)
+        if is_compressed:
+            raise Failure(_COMPRESSED)
+        if length > (MAX_STREAMED_BYTES if self.method.kind is Kind.STREAM else MAX_REQUEST_BYTES):
+            raise Failure(status.TOO_LARGE)
+        end = _PREFIX.size + length
+        if len(body) < end:
+            return None
+        try:
+            return self.method.request.FromString(bytes(body[_PREFIX.size : end])), end
+        except DecodeError:
+            name = self.method.name
+            raise invalid(f"this is no request for {name}, or it is nested too deeply") from None
+
+    def _respond(self, encoded: bytes) -> bool:
+        return self.exchange.respond(200, _HEADERS, _PREFIX.pack(0, len(encoded)) + encoded, _OK)
+
+    def _send(self, encoded: bytes) -> bool:
+        if not self.exchange.has_begun:
+            self.exchange.begin(200, _HEADERS)
+        return self.exchange.send(_PREFIX.pack(0, len(encoded)) + encoded)
+
+    def end(self, outcome: Status) -> None:
+        text = quote(outcome.text[:_MAX_TEXT].strip(), _UNESCAPED, errors="replace")
+        trailers = (b"grpc-status", b"%d" % outcome.code), (b"grpc-message", text.encode())
+        if self.exchange.has_begun:
+            self.exchange.end(trailers)
+        else:
+            self.exchange.respond(200, _HEADERS + trailers, b"")

@@ -1,0 +1,54 @@
+"""Stops a client that would take a lock although its lease has ended while it waited.
+
+`etcdctl lock` 3.4, and `elect` in all versions, do not look at their own key again. Their last
+question is for the newest key under NAME/ that is older than their own. If there is none, `check`
+makes sure that their own still exists.
+"""
+
+from __future__ import annotations
+
+from raftd.errors import CallFailed, Code
+from raftd.etcd import status
+from raftd.etcd.call import Call
+from raftd.etcd.status import Failure
+from raftd.state_machine.kv.commands import Select
+from raftd.state_machine.kv.locks import key_of
+from raftd.state_machine.kv.queries import Item
+
+
+def queue_of(name: bytes) -> tuple[bytes, bytes]:
+    """The interval of all keys under NAME/."""
+    return name + b"/", name + b"0"
+
+
+def predecessor(name: bytes, created: int) -> Select:
+    return Select(*queue_of(name), 1, sort="created", descending=True, max_created=created - 1)
+
+
+def applies_to(select: Select) -> bool:
+    created = select.max_created + 1
+    return 1 < created < 2**63 and select == predecessor(select.key[:-1], created)
+
+
+async def check(call: Call, select: Select) -> None:
+    """Raises Failure if the asker's key is gone. Other queries of this shape pass."""
+    name, created = select.key[:-1], select.max_created + 1
+
+    async def own(revision: int) -> tuple[Item, ...]:
+        wanted = Select(
+            *queue_of(name), 1, revision, keys_only=True, min_created=created, max_created=created
+        )
+        store = call.api.intervals
+        found = await store.select(wanted, stale=True, caller=call.caller, timeout=call.timeout)
+        return found.items
+
+    if created > call.api.intervals.revision or await own(0):
+        return
+    try:
+        is_lost = any(item.key == key_of(name, item.lease) for item in await own(created))
+    except CallFailed as error:
+        if error.code != Code.TRIMMED:
+            raise
+        is_lost = True
+    if is_lost:
+        raise Failure(status.LEASE_NOT_FOUND)

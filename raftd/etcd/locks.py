@@ -1,0 +1,187 @@
+"""The services Lock and Election, by the rules of etcd's client library.
+
+Each candidate puts the key NAME/LEASE, and the oldest key under NAME/ wins. Each waits for the end
+of the one before it, so a handover wakes one waiter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+import trio
+
+from raftd.api.answer import Answer
+from raftd.errors import Busy, CallFailed, Code, NoQuorum, OutcomeUnknown, Trimmed
+from raftd.etcd import status
+from raftd.etcd.call import Call
+from raftd.etcd.kv import fill_item, items_of
+from raftd.etcd.lock_guard import predecessor, queue_of
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.operations import key_of as required_key
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.state_machine.kv.commands import Assign, Condition, Remove, Select, Transaction
+from raftd.state_machine.kv.locks import key_of
+from raftd.state_machine.kv.queries import Found, Item, Transacted
+
+T = TypeVar("T")
+DEFAULT_TTL_MS = 60_000
+"""Of the lease that is made for a request without one. Nobody keeps it alive."""
+_RETRY_INTERVAL = 0.2
+# etcd has no codes for the errors of these services.
+_NO_LEASE = Status(Grpc.UNKNOWN, status.LEASE_NOT_FOUND.text)
+_EXPIRED = Status(Grpc.UNKNOWN, "mutex: session is expired")
+_NOT_LEADER = Status(Grpc.UNKNOWN, "election: not leader")
+_NO_LEADER = Status(Grpc.UNKNOWN, "election: no leader")
+_NO_LEADER_KEY = Status(Grpc.UNKNOWN, '"leader" field must be provided')
+
+
+async def lock(call: Call, request: Message) -> Message:
+    own = await _win(call, request.name, request.lease, None)
+    return pb.LockResponse(header=call.port.header(), key=own.key)
+
+
+async def unlock(call: Call, request: Message) -> Message:
+    done = await _transact(call, Transaction((), (Remove(required_key(request)),)))
+    return pb.HeaderResponse(header=call.port.header(done.revision))
+
+
+async def campaign(call: Call, request: Message) -> Message:
+    own = await _win(call, request.name, request.lease, request.value)
+    won = pb.LeaderKey(name=request.name, key=own.key, rev=own.created, lease=own.lease)
+    return pb.CampaignResponse(header=call.port.header(), leader=won)
+
+
+async def proclaim(call: Call, request: Message) -> Message:
+    lease = request.leader.lease
+    assign = Assign(request.leader.key, request.value, lease, keep_lease=not lease)
+    done = await _transact(call, Transaction((_still_exists(request),), (assign,)))
+    if not done.succeeded:
+        raise Failure(_NOT_LEADER)
+    return pb.HeaderResponse(header=call.port.header(done.revision))
+
+
+async def resign(call: Call, request: Message) -> Message:
+    remove = Remove(request.leader.key)
+    done = await _transact(call, Transaction((_still_exists(request),), (remove,)))
+    return pb.HeaderResponse(header=call.port.header(done.revision))
+
+
+async def leader(call: Call, request: Message) -> Message:
+    found = await _oldest(call, request.name)
+    if not found.items:
+        raise Failure(_NO_LEADER)
+    return _leader_response(call, found.items[0], found.revision)
+
+
+async def observe(call: Call, request: Message) -> None:
+    """Send each leader, and each value that it proclaims."""
+    name, told = request.name, None
+    while True:
+        found = await _patiently(lambda: _oldest(call, name))
+        watching = call.api.intervals.watch(
+            *queue_of(name), after=found.revision, previous=False, caller=call.caller
+        )
+        with suppress(Trimmed, Busy, NoQuorum), watching as watch:
+            revision = found.revision
+            while True:
+                if found.items and found.items[0] != told:
+                    told = found.items[0]
+                    await call.send(_leader_response(call, told, revision))
+                change = await watch.next()
+                if any(not found.items or e.key == found.items[0].key for e in change.events):
+                    revision = change.revision
+                    found = await _oldest(call, name, revision)
+
+
+def _leader_response(call: Call, item: Item, revision: int) -> Message:
+    response = pb.LeaderResponse(header=call.port.header(revision))
+    fill_item(response.kv, item)
+    return response
+
+
+def _still_exists(request: Message) -> Condition:
+    if not request.HasField("leader"):
+        raise Failure(_NO_LEADER_KEY)
+    return Condition(required_key(request.leader), b"", "created", "=", request.leader.rev)
+
+
+async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
+    """Queue, and return the own key when it is the oldest."""
+    if not lease:
+        held = await call.api.remote_leases.grant(
+            DEFAULT_TTL_MS, 0, caller=call.caller, timeout=call.timeout
+        )
+        lease = held.id
+    with call.port.lasting(call):
+        with trio.CancelScope(shield=True):  # or the key could not be removed again
+            own = await _queue(call, key_of(name, lease), lease, value)
+        try:
+            while not await _is_first(call, name, own):
+                await call.turn()
+        except trio.Cancelled:
+            if not call.port.is_stopping:  # else the client asks another node, and keeps its place
+                _leave(call, name, own)
+            raise
+    return own
+
+
+async def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> Item:
+    is_there = Condition(key, b"", "created", ">", 0)
+    if value is not None:
+        is_there = Condition(key, b"", "value", "=", value)
+    read = Select(key, keys_only=True)
+    txn = Transaction((is_there,), (read,), (Assign(key, value or b"", lease), read))
+    try:
+        return items_of(await _transact(call, txn))[0]
+    except CallFailed as error:
+        if error.code in {Code.NO_SUCH_LEASE, Code.LEASE_CLOSED}:
+            raise Failure(_NO_LEASE) from None
+        raise
+
+
+async def _is_first(call: Call, name: bytes, own: Item) -> bool:
+    """If it is not, this returns when the one before it has changed."""
+    exists = Condition(own.key, b"", "created", "=", own.created)
+    look = Transaction((exists,), (predecessor(name, own.created),))
+    done = await _patiently(lambda: _transact(call, look))
+    if not done.succeeded:
+        raise Failure(_EXPIRED)
+    if not (before := items_of(done)):
+        return True
+    watching = call.api.intervals.watch(
+        before[0].key, b"", after=done.revision, previous=False, caller=call.caller
+    )
+    with suppress(Trimmed, Busy), watching as watch:
+        while not (await watch.next()).events:
+            pass
+    return False
+
+
+def _leave(call: Call, name: bytes, own: Item) -> None:
+    """The client has given up. If its key has won meanwhile, it stays: the client may have asked
+    another node, which has told it so. Nobody waits for this; at worst the lease ends the key."""
+    has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
+    exists = Condition(own.key, b"", "created", "=", own.created)
+    txn = Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),))
+    with suppress(CallFailed):
+        call.api.intervals.transact(txn, caller=call.caller, timeout=call.port.timeout)
+
+
+def _oldest(call: Call, name: bytes, revision: int = 0) -> Answer[Found]:
+    select = Select(*queue_of(name), 1, revision, sort="created")
+    store = call.api.intervals
+    return store.select(select, stale=revision > 0, caller=call.caller, timeout=call.timeout)
+
+
+def _transact(call: Call, txn: Transaction) -> Answer[Transacted]:
+    return call.api.intervals.transact(txn, caller=call.caller, timeout=call.port.timeout)
+
+
+async def _patiently(read: Callable[[], Answer[T]]) -> T:
+    """Who waits for a lock also waits for the end of an election."""
+    while True:
+        with suppress(NoQuorum, Busy, OutcomeUnknown):
+            return await read()
+        await trio.sleep(_RETRY_INTERVAL)

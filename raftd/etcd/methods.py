@@ -1,0 +1,120 @@
+"""All methods of the port. `for_grpc` and `for_http` find one by the path of a request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NoReturn
+
+import msgspec
+
+from raftd.etcd import cluster, kv, leases, locks, status
+from raftd.etcd.call import Call, Kind, Method
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.watch import watch
+
+
+def _local(
+    name: str, path: str, handler: Callable[[Call, Message], None], request: Message = pb.Empty
+) -> Method:
+    return Method(name, path, request, handler, Kind.QUICK, needs_store=False)
+
+
+def _failing(name: str, path: str, outcome: Status) -> Method:
+    def fail(*_: object) -> NoReturn:
+        raise Failure(outcome)
+
+    return _local(name, path, fail)
+
+
+def _missing(name: str, path: str, instead: str) -> Method:
+    text = f"raftd: {name.rpartition('/')[2]} is not implemented: {instead}"
+    return _failing(name, path, Status(Grpc.UNIMPLEMENTED, text))
+
+
+_COMPARED = "the nodes compare their states themselves; see `raftctl status`"
+METHODS = (
+    Method("KV/Range", "kv/range", pb.RangeRequest, kv.get_range, Kind.QUICK),
+    Method("KV/Put", "kv/put", pb.PutRequest, kv.put, Kind.QUICK, writes=True),
+    Method(
+        "KV/DeleteRange",
+        "kv/deleterange",
+        pb.DeleteRangeRequest,
+        kv.delete_range,
+        Kind.QUICK,
+        writes=True,
+    ),
+    Method("KV/Txn", "kv/txn", pb.TxnRequest, kv.txn, Kind.QUICK, writes=True),
+    Method("KV/Compact", "kv/compaction", pb.CompactionRequest, kv.compact),
+    Method("Watch/Watch", "watch", pb.WatchRequest, watch, Kind.STREAM),
+    Method("Lease/LeaseGrant", "lease/grant", pb.LeaseGrantRequest, leases.grant),
+    Method("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", pb.Lease, leases.revoke),
+    Method("Lease/LeaseKeepAlive", "lease/keepalive", pb.Lease, leases.keep_alive, Kind.STREAM),
+    Method(
+        "Lease/LeaseTimeToLive",
+        "lease/timetolive kv/lease/timetolive",
+        pb.LeaseTimeToLiveRequest,
+        leases.time_to_live,
+    ),
+    Method("Lease/LeaseLeases", "lease/leases kv/lease/leases", pb.Empty, leases.list_leases),
+    Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock),
+    Method("Lock/Unlock", "lock/unlock", pb.UnlockRequest, locks.unlock),
+    Method("Election/Campaign", "election/campaign", pb.CampaignRequest, locks.campaign),
+    Method("Election/Proclaim", "election/proclaim", pb.ProclaimRequest, locks.proclaim),
+    Method("Election/Leader", "election/leader", pb.LeaderRequest, locks.leader),
+    Method("Election/Observe", "election/observe", pb.LeaderRequest, locks.observe, Kind.RESPONSES),
+    Method("Election/Resign", "election/resign", pb.ResignRequest, locks.resign),
+    Method("Cluster/MemberList", "cluster/member/list", pb.Empty, cluster.member_list),
+    _local("Maintenance/Status", "maintenance/status", cluster.node_status),
+    _local("Maintenance/Alarm", "maintenance/alarm", cluster.alarm, pb.AlarmRequest),
+    _local("Maintenance/Defragment", "maintenance/defragment", cluster.defragment),
+    _local("Auth/AuthStatus", "auth/status", cluster.auth_status),
+    _failing("Auth/Authenticate", "auth/authenticate", status.NO_AUTHENTICATION),
+    _missing("Cluster/MemberAdd", "cluster/member/add", "use `raftctl members add`"),
+    _missing("Cluster/MemberRemove", "cluster/member/remove", "use `raftctl members remove`"),
+    _missing("Cluster/MemberUpdate", "cluster/member/update", "use `raftctl members set-address`"),
+    _missing("Cluster/MemberPromote", "cluster/member/promote", "use `raftctl members promote`"),
+    _missing("Maintenance/Snapshot", "maintenance/snapshot", "use `raftctl snapshot save`"),
+    _missing(
+        "Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `raftctl leader transfer`"
+    ),
+    _missing("Maintenance/Hash", "maintenance/hash", _COMPARED),
+    _missing("Maintenance/HashKV", "maintenance/hashkv", _COMPARED),
+    _missing("Maintenance/Downgrade", "maintenance/downgrade", "see upgrade.md in raftd's manual"),
+)
+_USERS = _missing("Auth", "", "clients have certificates instead of users; see raftd.toml(5)")
+_NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))
+_NOT_POST = _failing("Other", "", Status(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
+_UNKNOWN = msgspec.structs.replace(
+    _missing("this method", "", "the port has a part of etcd's v3 API"),
+    kind=Kind.STREAM,  # it may be one, whose client waits for an answer before it ends
+)
+_PACKAGES = {"Lock": "v3lockpb", "Election": "v3electionpb"}
+
+
+def grpc_path(method: Method) -> str:
+    return f"/{_PACKAGES.get(method.name.partition('/')[0], 'etcdserverpb')}.{method.name}"
+
+
+_GRPC = {grpc_path(method).encode(): method for method in METHODS}
+_POSTS = {
+    f"/{version}/{path}".encode(): method
+    for method in METHODS
+    for path in method.paths.split()
+    for version in ("v3", "v3beta", "v3alpha")
+}
+_PAGES = {
+    b"/version": _local("Version", "", cluster.version),
+    **dict.fromkeys((b"/health", b"/readyz", b"/livez"), _local("Health", "", cluster.health)),
+}
+
+
+def for_grpc(path: bytes) -> Method:
+    return _GRPC.get(path) or (_USERS if path.startswith(b"/etcdserverpb.Auth/") else _UNKNOWN)
+
+
+def for_http(verb: bytes, target: bytes) -> Method:
+    path = target.partition(b"?")[0]
+    if path in _POSTS:
+        return _POSTS[path] if verb == b"POST" else _NOT_POST
+    return _PAGES.get(path) or (_USERS if b"/auth/" in path else _NOT_FOUND)

@@ -1,0 +1,140 @@
+"""Requests of the KV service as operations of the store. Each function raises Failure."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from typing import Final
+
+from raftd.etcd import status
+from raftd.etcd.messages import ONEOF, Message
+from raftd.etcd.status import Failure, invalid
+from raftd.state_machine.kv.commands import (
+    MAX_OPERATIONS,
+    Assign,
+    Condition,
+    Remove,
+    Select,
+    Transaction,
+)
+
+Operation = Select | Assign | Remove | Transaction
+
+# In the order of etcd's enums.
+_SORTS: Final = ("key", "version", "created", "modified", "value")
+_SIGNS: Final = ("=", ">", "<", "!=")
+_SUBJECTS: Final = ("version", "created", "modified", "value", "lease")
+_OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")
+_DESCEND = 2
+
+
+def key_of(request: Message) -> bytes:
+    key: bytes = request.key
+    if not key:
+        raise Failure(status.EMPTY_KEY)
+    return key
+
+
+def select_of(request: Message) -> Select:
+    key, order = key_of(request), request.sort_order
+    target: int = request.sort_target
+    if not (0 <= order <= _DESCEND and 0 <= target < len(_SORTS)):
+        raise Failure(status.INVALID_SORT)
+    return Select(
+        key,
+        request.range_end,
+        request.limit,
+        request.revision,
+        _SORTS[target],
+        order == _DESCEND,
+        request.keys_only,
+        request.count_only,
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    )
+
+
+def assign_of(request: Message) -> Assign:
+    key, value, lease = key_of(request), request.value, request.lease
+    if request.ignore_value and value:
+        raise Failure(status.VALUE_PROVIDED)
+    if request.ignore_lease and lease:
+        raise Failure(status.LEASE_PROVIDED)
+    return Assign(key, value, lease, request.prev_kv, request.ignore_value, request.ignore_lease)
+
+
+def remove_of(request: Message) -> Remove:
+    return Remove(key_of(request), request.range_end, request.prev_kv)
+
+
+def _condition_of(compare: Message) -> Condition:
+    target: int = compare.target
+    result: int = compare.result
+    if not (0 <= target < len(_SUBJECTS) and 0 <= result < len(_SIGNS)):
+        raise invalid("a comparison has an unknown target or result")
+    operand = getattr(compare, _OPERANDS[target])
+    return Condition(key_of(compare), compare.range_end, _SUBJECTS[target], _SIGNS[result], operand)
+
+
+class Translation:
+    """`txn` is the transaction of a request. It `is_serializable` if all its operations are."""
+
+    def __init__(self, request: Message) -> None:
+        self.is_serializable = True
+        self._left = MAX_OPERATIONS
+        self.txn = self._transaction(request)
+        for branch in (self.txn.then, self.txn.otherwise):
+            if len(branch) > 1 or any(isinstance(each, Transaction) for each in branch):
+                _changes(branch)
+
+    def _transaction(self, request: Message) -> Transaction:
+        self._left -= len(request.compare) + len(request.success) + len(request.failure)
+        if self._left < 0:
+            raise Failure(status.TOO_MANY_OPERATIONS)
+        self.is_serializable &= bool(request.success or request.failure)
+        return Transaction(
+            tuple(map(_condition_of, request.compare)),
+            tuple(map(self._operation, request.success)),
+            tuple(map(self._operation, request.failure)),
+        )
+
+    def _operation(self, request: Message) -> Operation:
+        self.is_serializable &= request.request_range.serializable
+        match request.WhichOneof(ONEOF):
+            case "request_range":
+                return select_of(request.request_range)
+            case "request_put":
+                return assign_of(request.request_put)
+            case "request_delete_range":
+                return remove_of(request.request_delete_range)
+            case "request_txn":
+                return self._transaction(request.request_txn)
+        raise Failure(status.KEY_NOT_FOUND)
+
+
+def _changes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Remove]]:
+    """The keys that a branch may put, and its deletions. No key may be put twice, or be put and
+    deleted, whichever way the comparisons go. Like etcd, this overlooks deletions without an upper
+    end, and those in a later nested transaction."""
+    put: set[bytes] = set()
+    removals = [each for each in branch if isinstance(each, Remove)]
+    for txn in (each for each in branch if isinstance(each, Transaction)):
+        (keys, removed), (other_keys, other_removed) = _changes(txn.then), _changes(txn.otherwise)
+        _add(keys | other_keys, put, removals)
+        removals += removed + other_removed
+    _add((each.key for each in branch if isinstance(each, Assign)), put, removals)
+    return put, removals
+
+
+def _add(new: Iterable[bytes], put: set[bytes], removals: list[Remove]) -> None:
+    if not (keys := sorted(new)):
+        return
+    expected = len(put) + len(keys)
+    put.update(keys)
+    if len(put) < expected or any(
+        bisect_left(keys, each.key) < bisect_left(keys, each.end or each.key + b"\0")
+        for each in removals
+    ):
+        raise Failure(status.DUPLICATE_KEY)

@@ -1,0 +1,128 @@
+"""The etcd port: `Port`. It turns each request into a `Call`, and has what calls share."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import lru_cache
+
+import trio
+
+from raftd.api.access import Caller
+from raftd.api.api import Api
+from raftd.api.limits import Limits
+from raftd.config import port_tls
+from raftd.config.etcd import Etcd
+from raftd.etcd import methods, status
+from raftd.etcd.call import Call
+from raftd.etcd.gate import Gate
+from raftd.etcd.gateway import JsonCall
+from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
+from raftd.etcd.messages import Message, pb
+from raftd.http.connection import Client
+from raftd.http.exchange import Exchange
+from raftd.http.http2 import Http2
+from raftd.http.listener import Listener
+from raftd.scheduler.scheduler import Scheduler
+
+log = logging.getLogger("raftd.etcd")
+
+STREAMS = 4096
+"""Calls at a time on one connection of HTTP/2."""
+MEMORY_BYTES = 128 << 20
+"""It allows fewer calls than may wait in the node, so some are left for the Unix socket."""
+_TIMEOUT = 5.0
+"""Seconds for a call, plus two election timeouts, as in etcd."""
+_LEADERLESS_TIMEOUTS = 3
+"""Election timeouts without a leader, after which streams with `hasleader` end."""
+
+
+class Port:
+    def __init__(self, scheduler: Scheduler, api: Api, settings: Etcd) -> None:
+        """Raises CredentialsError."""
+        self.scheduler = scheduler
+        self.api = api
+        self.timeout = _TIMEOUT + 2 * api.endpoints.election_timeout
+        self.gate = Gate(scheduler)
+        self.encoding = trio.Lock()
+        """One thread at a time encodes a large response."""
+        self.is_stopping = False
+        limits = Limits(settings.connections, in_flight=STREAMS, memory_bytes=MEMORY_BYTES)
+        self.listener = Listener(scheduler, self._handle, limits, Http2)
+        self._settings = settings
+        self._trusted = ""
+        self._lasting: set[Call] = set()
+        self._header = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
+        self.reload()
+
+    def reload(self) -> None:
+        """Read the certificates again. If the authorities have changed, clients have to connect
+        again. Raises CredentialsError, and then changes nothing."""
+        if self._settings.tls is not None:
+            context, trusted = port_tls.load(self._settings.tls)
+            self.listener.use(context)
+            if trusted != self._trusted:
+                self._trusted = trusted
+                self.listener.disconnect(lambda client: client.is_encrypted)
+
+    async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve until cancelled. Raises CannotListen."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.listener.serve, self._settings.listen)
+            log.info("serving etcd's API at %s", ", ".join(map(str, self._settings.listen)))
+            task_status.started()
+            try:
+                await self._end_hopeless_calls()
+            finally:
+                self.is_stopping = True
+                for call in self._lasting:
+                    call.end(status.STOPPED)
+
+    def _handle(self, exchange: Exchange) -> None:
+        headers, caller = exchange.headers, caller_of(exchange.connection.client)
+        if b"origin" in headers:  # any page could write to a port on loopback
+            exchange.refuse(403, "raftd takes no requests from web pages")
+        elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
+            method = methods.for_http(exchange.method, exchange.path)
+            JsonCall(self, exchange, method, caller).begin()
+        elif b":path" in headers and exchange.method == b"POST":
+            GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller).begin()
+        else:
+            exchange.refuse(400, "gRPC needs HTTP/2 and POST")
+
+    def header(self, revision: int | None = None) -> Message:
+        """The header of a response, by default for the newest revision. The next call changes it,
+        so put it into a message at once."""
+        header = self._header
+        header.revision = self.api.intervals.revision if revision is None else revision
+        header.raft_term = self.api.endpoints.term
+        return header
+
+    @contextmanager
+    def lasting(self, call: Call) -> Iterator[None]:
+        """The call has no time limit. The port ends it when the client should ask another node."""
+        self._lasting.add(call)
+        try:
+            yield
+        finally:
+            self._lasting.remove(call)
+
+    async def _end_hopeless_calls(self) -> None:
+        endpoints, leaderless = self.api.endpoints, 0
+        while True:
+            await trio.sleep(endpoints.election_timeout)
+            leaderless = 0 if endpoints.leader else leaderless + 1
+            if not endpoints.serves_clients:
+                for call in self._lasting:
+                    call.end(status.STOPPED)
+            elif leaderless >= _LEADERLESS_TIMEOUTS:
+                for call in self._lasting:
+                    if call.needs_leader:
+                        call.end(status.NO_LEADER)
+
+
+@lru_cache(maxsize=256)
+def caller_of(client: Client) -> Caller:
+    name = client.name if client.is_encrypted else f"plaintext@{client.host}"
+    return Caller.remote(name, hash(client.host))

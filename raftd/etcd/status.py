@@ -1,0 +1,103 @@
+"""How a call fails for etcd's clients: `Status`, and `status_of` for an exception of raftd.
+
+Clients know errors by their code and their exact text. UNAVAILABLE makes them try again or ask
+another node, so it is the answer to each failure that the tables here do not name.
+"""
+
+from __future__ import annotations
+
+import logging
+from enum import IntEnum
+from typing import NamedTuple
+
+from raftd.errors import CallFailed, Code
+
+log = logging.getLogger("raftd.etcd")
+
+
+class Grpc(IntEnum):
+    OK = 0
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    DEADLINE_EXCEEDED = 4
+    NOT_FOUND = 5
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    UNAVAILABLE = 14
+
+
+class Status(NamedTuple):
+    code: Grpc
+    text: str
+
+
+class Failure(Exception):
+    def __init__(self, status: Status) -> None:
+        super().__init__(status.text)
+        self.status = status
+
+
+def invalid(text: str) -> Failure:
+    return Failure(Status(Grpc.INVALID_ARGUMENT, f"raftd: {text}"))
+
+
+def _etcd(code: Grpc, text: str) -> Status:
+    return Status(code, f"etcdserver: {text}")
+
+
+OK = Status(Grpc.OK, "")
+EMPTY_KEY = _etcd(Grpc.INVALID_ARGUMENT, "key is not provided")
+KEY_NOT_FOUND = _etcd(Grpc.INVALID_ARGUMENT, "key not found")
+VALUE_PROVIDED = _etcd(Grpc.INVALID_ARGUMENT, "value is provided")
+LEASE_PROVIDED = _etcd(Grpc.INVALID_ARGUMENT, "lease is provided")
+TOO_MANY_OPERATIONS = _etcd(Grpc.INVALID_ARGUMENT, "too many operations in txn request")
+DUPLICATE_KEY = _etcd(Grpc.INVALID_ARGUMENT, "duplicate key given in txn request")
+INVALID_SORT = _etcd(Grpc.INVALID_ARGUMENT, "invalid sort option")
+TOO_LARGE = _etcd(Grpc.INVALID_ARGUMENT, "request is too large")
+DEADLINE = Status(Grpc.DEADLINE_EXCEEDED, "context deadline exceeded")
+LEASE_NOT_FOUND = _etcd(Grpc.NOT_FOUND, "requested lease not found")
+DENIED = _etcd(Grpc.PERMISSION_DENIED, "permission denied")
+NO_AUTHENTICATION = _etcd(Grpc.FAILED_PRECONDITION, "authentication is not enabled")
+TTL_TOO_LARGE = _etcd(Grpc.OUT_OF_RANGE, "too large lease TTL")
+NO_LEADER = _etcd(Grpc.UNAVAILABLE, "no leader")
+TIMED_OUT = _etcd(Grpc.UNAVAILABLE, "request timed out")
+STOPPED = _etcd(Grpc.UNAVAILABLE, "server stopped")
+NOT_CAPABLE = _etcd(Grpc.UNAVAILABLE, "not capable")
+
+_WITH_ETCDS_TEXT: dict[str, Status] = {
+    Code.NO_QUORUM: NO_LEADER,
+    Code.OUTCOME_UNKNOWN: TIMED_OUT,
+    Code.BUSY: TIMED_OUT,
+    Code.NOT_UPGRADED: NOT_CAPABLE,
+    Code.TOO_LARGE: TOO_LARGE,
+    Code.NO_SUCH_KEY: KEY_NOT_FOUND,
+    Code.TRIMMED: _etcd(Grpc.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
+    Code.FUTURE_REVISION: _etcd(Grpc.OUT_OF_RANGE, "mvcc: required revision is a future revision"),
+    Code.LEASE_LOST: LEASE_NOT_FOUND,
+    Code.NO_SUCH_LEASE: LEASE_NOT_FOUND,
+    Code.LEASE_CLOSED: LEASE_NOT_FOUND,
+    Code.LEASE_EXISTS: _etcd(Grpc.FAILED_PRECONDITION, "lease already exists"),
+    Code.NOT_PERMITTED: DENIED,
+    Code.NOT_OWNER: DENIED,
+}
+_WITH_OWN_TEXT: dict[str, Grpc] = {
+    Code.INVALID: Grpc.INVALID_ARGUMENT,
+    Code.TOO_MANY_KEYS: Grpc.INVALID_ARGUMENT,
+    Code.READS_TOO_MUCH: Grpc.RESOURCE_EXHAUSTED,
+}
+
+
+def status_of(error: Exception) -> Status:
+    """An unexpected exception is logged."""
+    if isinstance(error, ExceptionGroup):
+        return status_of(error.exceptions[0])
+    if isinstance(error, Failure):
+        return error.status
+    if not isinstance(error, CallFailed):
+        log.error("a call failed unexpectedly", exc_info=error)
+        return Status(Grpc.UNAVAILABLE, "raftd: unexpected failure; see the node's log")
+    code = _WITH_OWN_TEXT.get(error.code, Grpc.UNAVAILABLE)
+    return _WITH_ETCDS_TEXT.get(error.code) or Status(code, f"raftd: {error}")
