@@ -126,6 +126,7 @@ class Event(TypedDict):
     version: int
     lease: NotRequired[int | None]
     uid: int
+    client: NotRequired[str | None]
     node: str
     time_ms: int
 
@@ -140,5 +141,6 @@ class Claim(TypedDict):
     since_ms: int
     node: str
     uid: int
+    client: NotRequired[str | None]
     process: str
     closed: NotRequired[str | None]

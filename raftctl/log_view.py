@@ -124,7 +124,7 @@ def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> l
         ("Time", Cell(units.moment(entry["time_ms"], precise=True))),
         ("State", Cell(entry["state"], _LOOKS.get(entry["state"], ""))),
         ("Kind", Cell(entry["kind"])),
-        ("Who", Cell(who if uid is None else f"{who} (uid {uid})")),
+        ("Who", Cell(who if uid in {None, units.REMOTE_UID} else f"{who} (uid {uid})")),
         ("What", Cell(entry["what"])),
         ("Size", Cell(f"{entry['size']} bytes as a record, {len(payload)} of them payload")),
     ]

@@ -47,9 +47,15 @@ def moment(unix_ms: int, *, precise: bool = False) -> str:
     return text + ("Z" if offset == "+0000" else f"{offset[:3]}:{offset[3:]}")
 
 
-def who(uid: int | None, node: str | None) -> str:
+REMOTE_UID = 2**32 - 1
+"""Of all remote clients. No user has it."""
+
+
+def who(uid: int | None, node: str | None, client: str | None = None) -> str:
     """Who made a call, and on which node: "alice@node1". Shows the uid if it has no name here."""
     user = "" if uid is None or uid < 0 else _user(uid)  # -1: the writer is unknown
+    if uid == REMOTE_UID:
+        user = f"client:{client}" if client else "client"
     if not node:
         return user or "-"
     return f"{user}@{node}"

@@ -196,7 +196,7 @@ def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) ->
         **({} if value is None else encoding.fields("value", value, base64=base64)),
         "change": _change(event),
     }
-    for name in ("revision", "created", "version", "lease", "uid", "node", "time_ms"):
+    for name in ("revision", "created", "version", "lease", "uid", "client", "node", "time_ms"):
         if event.get(name) is not None:
             found[name] = event.get(name)
     if patch and before is not None:
@@ -212,7 +212,7 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
         [
             str(event["revision"]),
             units.moment(event["time_ms"]) if event["time_ms"] else "-",
-            clean(units.who(event["uid"], event["node"])),
+            clean(units.who(event["uid"], event["node"], event.get("client"))),
             _change_in_words(event),
             show(encoding.from_wire(event["key"])),
             show(_value(event) or b""),

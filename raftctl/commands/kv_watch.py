@@ -114,7 +114,10 @@ def _line(change: Change, event: Event, *, base64: bool) -> str:
     show = encoding.wire if base64 else readable
     parts = [str(event.revision)]
     if event.time_ms is not None and event.uid is not None:
-        parts += [units.moment(event.time_ms), clean(units.who(event.uid, event.node or "?"))]
+        parts += [
+            units.moment(event.time_ms),
+            clean(units.who(event.uid, event.node or "?", event.client)),
+        ]
     parts += [_change(change, event), show(_bytes(event))]
     if event.value is not None:
         parts.append(show(event.value))
@@ -131,6 +134,7 @@ def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
         "created": event.created,
         "version": event.version,
         "uid": event.uid,
+        "client": event.client,
         "node": event.node,
         "time_ms": event.time_ms,
     }

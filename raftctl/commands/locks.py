@@ -75,7 +75,7 @@ def check(session: Session, name: str, token: int) -> None:
     """
     holders = _holders(session, name)
     holder = next((each for each in holders if each["token"] == token), holders[0])
-    who = units.who(holder["uid"], holder["node"])
+    who = units.who(holder["uid"], holder["node"], holder.get("client"))
     if holder["token"] != token:
         sentence = f'{who} has the lock "{name}", with token {holder["token"]}'
         raise Failure(sentence, ExitCode.COMPARE_FAILED)
@@ -110,7 +110,7 @@ def break_(session: Session, name: str, reason: str, token: int | None) -> None:
         if session.json:
             session.printer.json(_as_json({**holder, "closed": reason}))
         else:
-            who = units.who(holder["uid"], holder["node"])
+            who = units.who(holder["uid"], holder["node"], holder.get("client"))
             session.printer.lines([f"{who} must give the lock back, within 16 s"])
 
 
@@ -137,7 +137,7 @@ def _row(claim: Claim) -> list[str]:
         readable(encoding.from_wire(claim["lock"])),
         "-" if claim["before"] else str(claim["token"]),
         state,
-        units.who(claim["uid"], claim["node"]),
+        units.who(claim["uid"], claim["node"], claim.get("client")),
         readable(encoding.from_wire(claim["process"])) or "-",
         units.moment(claim["since_ms"]),
     ]
@@ -151,6 +151,7 @@ def _as_json(claim: Claim) -> dict[str, Any]:
         "before": claim["before"],
         "node": claim["node"],
         "uid": claim["uid"],
+        "client": claim.get("client"),
         **encoding.fields("process", encoding.from_wire(claim["process"]), base64=False),
         "since_ms": claim["since_ms"],
         "lease": claim["lease"],

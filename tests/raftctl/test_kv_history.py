@@ -75,6 +75,12 @@ def test_differences_that_cannot_be_shown(daemon: FakeDaemon, raftctl: Raftctl) 
     assert raftctl("kv", "history", "-p", "k").code == 4
 
 
+def test_a_remote_client_is_named(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    daemon.answers["History"]["events"] = [event(9, b"", 1, uid=2**32 - 1, client="patroni")]
+    assert "client:patroni@node1" in raftctl("kv", "history", "k").text
+    assert json.loads(raftctl("kv", "history", "k", "-o", "json").text)["client"] == "patroni"
+
+
 def test_json(raftctl: Raftctl) -> None:
     lines = raftctl("kv", "history", "app/mode", "-p", "-o", "json").text.splitlines()
     first, second, *_, last = map(json.loads, lines)

@@ -52,6 +52,14 @@ def test_json_has_no_token_for_those_who_wait(raftctl: Raftctl) -> None:
     assert (waits["before"], "token" in waits) == (1, False)
 
 
+def test_a_remote_client_is_named(raftctl: Raftctl, daemon: FakeDaemon) -> None:
+    daemon.answers["Locks"] = {"claims": [claim(0, uid=2**32 - 1, client="patroni\x1b")]}
+    text = raftctl("locks").text
+    assert "client:patroni" in text
+    assert "\x1b" not in text
+    assert json.loads(raftctl("locks", "-o", "json").text)["client"] == "patroni\x1b"
+
+
 def test_there_may_be_no_locks(raftctl: Raftctl, daemon: FakeDaemon) -> None:
     daemon.answers["Locks"] = {"claims": []}
     assert raftctl("locks").text == "nobody has a lock\n"
