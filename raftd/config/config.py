@@ -36,10 +36,14 @@ class ConfigError(Exception):
         self.problems = problems
 
 
+_EARLY_ENTRY_BYTES = 1 << 20
+"""The default of release 0.1.0, which receives no larger entry unless it is set to."""
+
+
 class Limits(msgspec.Struct, frozen=True):
     """Limits and sizes, in bytes if not said otherwise. etc/raftd.toml describes them."""
 
-    entry_bytes: int = 1 << 20
+    entry_bytes: int = 2 << 20
     append_bytes: int = 1 << 20
     in_flight: int = 2
     uncommitted_bytes: int = 64 << 20
@@ -80,6 +84,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     state_trace: Path | None = None
     limits: Limits = Limits()
     etcd: Etcd = Etcd()
+    early_entry_bytes: int = _EARLY_ENTRY_BYTES
+    """limits.entry_bytes while a member may run release 0.1.0"""
     source: Path
     """the configuration file"""
     warnings: tuple[str, ...] = ()
@@ -157,6 +163,9 @@ class _Reading:
             members=members,
             limits=Limits(**limits),
             etcd=etcd,
+            early_entry_bytes=limits["entry_bytes"]
+            if "entry_bytes" in limited
+            else _EARLY_ENTRY_BYTES,
             source=self._source,
             warnings=tuple(self._warnings),
         )
@@ -222,6 +231,8 @@ class _Reading:
             return {}
         limits = self._checked("limits.", table, settings.LIMITS, _defaults(Limits))
         for small, extra, large, why in _FITS:
+            if small == "entry_bytes" and small not in table and large in limits:
+                limits[small] = max(_EARLY_ENTRY_BYTES, min(limits[small], limits[large] - extra))
             if {small, large} <= limits.keys() and limits[small] + extra > limits[large]:
                 self._problem(
                     f"limits.{large}",

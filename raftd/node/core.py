@@ -27,7 +27,7 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Sizes are in bytes, times in seconds."""
 
     raft: Settings
-    entry_bytes: int = 1 << 20
+    entry_bytes: int = 2 << 20
     snapshot_log_bytes: int = 256 << 20
     log_tail_bytes: int = 0
     check_interval: float = 10.0
@@ -42,6 +42,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """How much this node should lead, compared with the others. With 0 it never leads."""
     listens: bool = True
     """Whether other nodes can connect to this one."""
+    early_entry_bytes: int = 1 << 20
+    """Limits `entry_bytes` before feature level 2."""
 
 
 @dataclass(frozen=True, slots=True)

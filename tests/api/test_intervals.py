@@ -101,6 +101,16 @@ async def test_nothing_works_before_the_level(tmp_path):
             assert await code_of(call) == Code.NOT_UPGRADED
 
 
+async def test_a_request_of_etcds_size_needs_the_level(tmp_path):
+    value = bytes(1536 << 10)
+    async with serving(tmp_path / "old", features.CHECKS) as (api, _):
+        assert await code_of(api.store.put(b"k", value, **ROOT)) == Code.TOO_LARGE
+    async with following(tmp_path / "new") as (api, _):
+        done = await do(api, Assign(b"k", value), Select(b"k"))
+        assert done.results[1].items[0].value == value
+        assert await code_of(do(api, Assign(b"k", bytes(2 << 20)))) == Code.TOO_LARGE
+
+
 async def test_results_that_cannot_be_read_are_never_a_short_list(tmp_path, monkeypatch):
     monkeypatch.setattr(selecting, "MAX_BYTES", 100)
     async with following(tmp_path) as (api, _):

@@ -49,7 +49,7 @@ def test_only_members_are_required(file: Path) -> None:
         socket_group=None,
         allow_plaintext=False,
         limits=Limits(
-            entry_bytes=1 << 20,
+            entry_bytes=2 << 20,
             append_bytes=1 << 20,
             in_flight=2,
             uncommitted_bytes=64 << 20,
@@ -119,12 +119,20 @@ def test_the_sample_file_has_every_setting_with_its_default(file: Path) -> None:
     assert top.keys() - {"members"} == settings.SETTINGS.keys()
     found = loaded(file, re.sub(r".*/etc/raftd/etcd/.*", "", uncommented))
     assert found.tls == TlsFiles(*(Path(f"/etc/raftd/tls/{name}") for name in USUAL))
+    assert found.early_entry_bytes == 2 << 20
+    found = msgspec.structs.replace(found, early_entry_bytes=1 << 20)
     assert msgspec.structs.replace(found, tls=loaded(file, THREE).tls) == loaded(file, THREE)
     assert tomllib.loads(sample) == {}, "all settings in it are comments"
 
 
+def test_limits_that_fitted_the_earlier_default_of_entry_bytes_stay_valid(file: Path) -> None:
+    for name in "segment_bytes", "uncommitted_bytes":
+        found = loaded(file, f"{THREE}\n[limits]\n{name} = 1_500_000")
+        assert 1 << 20 < found.limits.entry_bytes < 1_500_000
+
+
 def test_every_setting_has_a_field_and_every_field_a_check() -> None:
-    fields = {field.name for field in msgspec.structs.fields(Config)}
+    fields = {field.name for field in msgspec.structs.fields(Config)} - {"early_entry_bytes"}
     assert (
         fields - {"etcd", "members", "limits", "tls", "source", "warnings"}
         == settings.SETTINGS.keys()

@@ -89,7 +89,7 @@ def test_check_config_prints_all_settings(tmp_path: Path) -> None:
     assert ["member", "node2 at ipc:///srv/2"] in rows
     assert ["data_dir", "/srv/raftd"] in rows
     assert ["election_timeout_ms", "1000 to 2000"] in rows
-    assert ["limits.entry_bytes", "1048576"] in rows
+    assert ["limits.entry_bytes", "2097152"] in rows
     assert result.stderr.startswith(f"warning: {file}: members: 2 nodes tolerate")
 
 

@@ -373,7 +373,7 @@ async def running(
     raft: Settings | None = None,
     segment_bytes: int = 64 << 10,
     snapshot_log_bytes: int = 1 << 30,
-    entry_bytes: int = 1 << 20,
+    entry_bytes: int = 2 << 20,
     log_tail_bytes: int = 0,
     history_bytes: int = 64 << 20,
     history_age: float = 30 * 86_400.0,

@@ -42,6 +42,7 @@ async def test_only_so_much_is_kept(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(trimming, "STEP_EVENTS", 5)
+    monkeypatch.setattr(trimming, "RECENT_MS", 30_000)
     async with running(tmp_path, history_bytes=MUCH) as cluster:
         leader = await cluster.leader()
         store = Store(leader.node)
@@ -54,6 +55,8 @@ async def test_only_so_much_is_kept(
         for number in range(300):
             await leader.put(f"key{number % 3}", "v" * 1000)
         await trio.sleep(10)
+        assert MUCH * 3.8 < kept(leader) < MUCH * 4.1, "it is recent"
+        await trio.sleep(30)
         assert MUCH * 0.8 < kept(leader) < MUCH * 1.1
         await until(lambda: len(states(cluster)) == 1)
         found = await store.history(b"", prefix=True, caller=Caller(0), timeout=1)

@@ -24,6 +24,10 @@ LOOK_INTERVAL = 1.0
 """Seconds between two looks at how much history there is."""
 STEP_EVENTS = 500
 """How many events one command forgets, about."""
+RECENT_MS = 300_000
+RECENT_FACTOR = 4
+"""Recent history may have so many times the allowed size. Otherwise a burst of large writes would
+end the watches and paged reads that are under way."""
 _STEPS = 32
 """It forgets at most this part of the allowed size, and of the allowed time."""
 _TIMEOUT = 5.0
@@ -87,6 +91,8 @@ class Trimming:
         if not self._extents:
             return None
         oldest = self._extents[0]
-        is_old = oldest.time_ms < self._wall_clock() * 1000 - self._longest_ms
-        is_much = self._bytes > self._most_bytes and len(self._extents) > 1
+        age_ms = self._wall_clock() * 1000 - oldest.time_ms
+        is_old = age_ms > self._longest_ms
+        factor = RECENT_FACTOR if abs(age_ms) < RECENT_MS else 1
+        is_much = self._bytes > factor * self._most_bytes and len(self._extents) > 1
         return oldest.last if is_old or is_much else None

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from raftd.errors import Busy, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
+from raftd.node.requests.entry_size import EntrySize
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -47,7 +48,7 @@ class Forwarding:
     def __init__(self, core: Core, applier: Applier) -> None:
         self._raft = core.raft
         self._state = core.state
-        self._entry_bytes = core.settings.entry_bytes
+        self._size = EntrySize(core)
         self._machine = core.machine
         self._term = 0
         self._last: dict[str, _Batch] = {}
@@ -73,8 +74,9 @@ class Forwarding:
     def _append(self, sender: str, request: ForwardRequest) -> Answer:
         if self._state.transfer is not None:
             return Promise.failed(NoQuorum("leadership is being handed over"))
-        if any(len(payload) > self._entry_bytes for payload in request.commands):
-            limit = f"at most {self._entry_bytes} bytes (entry_bytes)"
+        size = max(map(len, request.commands), default=0)
+        if size > self._size.safe and size > self._size.limit:
+            limit = f"at most {self._size.limit} bytes (entry_bytes)"
             return Promise.failed(Refused(f"the leader accepts commands of {limit}"))
         if not all(is_known(self._machine, payload) for payload in request.commands):
             return Promise.failed(Refused("the leader does not know the format of this command"))

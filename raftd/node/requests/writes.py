@@ -30,6 +30,7 @@ from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import NO_LEADER, ask
+from raftd.node.requests.entry_size import EntrySize
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -62,7 +63,7 @@ class Writes:
         self._scheduler = core.scheduler
         self._machine = core.machine
         self._peers = peers
-        self._entry_bytes = core.settings.entry_bytes
+        self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
         """the limit for one message to the leader"""
         self._waiting_bytes = core.settings.raft.max_uncommitted_bytes
@@ -100,8 +101,8 @@ class Writes:
         oldest_id = id_ if oldest is None else oldest.id
         payload = encode_command(Command(id_, uid, self._state.name, body, oldest_id))
         size = len(payload)
-        if size > self._entry_bytes:
-            return Promise.failed(TooLarge(size, self._entry_bytes))
+        if size > self._size.safe and size > self._size.limit:
+            return Promise.failed(TooLarge(size, self._size.limit))
         if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
             return Promise.failed(Busy(TOO_MUCH))
         if not self._queue:  # once for all that arrive together
