@@ -21,6 +21,9 @@ CHANGING_S = 0.5
 """How often systemd is asked while a unit starts or stops."""
 UNSEEN_S = 5.0
 """And how often if a unit has no process, so that no file shows its end."""
+HELPER_S = 2.0
+"""A part that ends cleanly so soon after the start, while the elected service has processes of its
+own, has only done some work for it."""
 
 
 class Runner:
@@ -40,6 +43,8 @@ class Runner:
         self._ask_at = 0.0
         self._was_active: set[str] = set()
         self._was_sound: set[str] = set()
+        self._helpers: set[str] = set()
+        self._started_at = 0.0
 
     # ---- what belongs to the set
 
@@ -116,7 +121,7 @@ class Runner:
 
     def start(self, wait: Wait) -> None:
         """What is active is not started again: that would repeat its one-shot dependencies."""
-        self._was_active, self._was_sound = set(), set()
+        self._was_active, self._was_sound, self._helpers = set(), set(), set()
         if self.root.has_ended:
             pulled = {name for each in self.members if each.starts for name in self._pulls(each)}
             names = [each.name for each in self.members if each.starts and each.name not in pulled]
@@ -127,6 +132,7 @@ class Runner:
         self._ask_at = 0.0
         if names:
             self._do(wait, "start", "--", *names)
+        self._started_at = self._host.now()
 
     def _pulls(self, member: Member) -> tuple[str, ...]:
         return self.units[member.name].pulls
@@ -136,8 +142,11 @@ class Runner:
         invocations = [self._files.invocation(each.name) for each in self.members]
         if not asks and invocations == self._invocations and self._host.now() < self._ask_at:
             return False
-        before = self.units
+        before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
         self._update(wait)
+        if is_early and self._host.processes(self.root.group):
+            parts = [each.name for each in self.members if each.role == "part"]
+            self._helpers.update(name for name in parts if self.units[name].state == "inactive")
         self._invocations, pause_s = invocations, math.inf
         for each, invocation in zip(self.members, invocations, strict=True):
             unit = self.units[each.name]
@@ -174,6 +183,7 @@ class Runner:
     def _must_run(self, member: Member) -> bool:
         unit = self.units[member.name]
         may_end = unit.ends_by_itself or unit.was_skipped or bool(unit.triggered_by)
+        may_end |= member.name in self._helpers
         return member.name == self._name or (member.starts and not may_end)
 
     # ---- stopping

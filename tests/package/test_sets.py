@@ -85,6 +85,16 @@ def test_a_set_starts_fails_and_stops_as_a_whole_and_never_without_the_lock(host
 
 
 @pytest.mark.long
+def test_a_part_may_do_some_work_and_end(host):
+    helper = "[Unit]\nPartOf=app.service\n[Service]\nType=exec\nExecStart=true\n"
+    app = f"[Unit]\nWants=helper.service\n{SLEEPS}ExecStartPost=sleep 2\n"
+    install(host, {"helper.service": helper, "app.service": app})
+    host.sh(f"systemctl start {ELECT}")
+    host.until("raftctl units | grep 'node1  runs'")
+    assert "has failed" not in host.journal("-u", ELECT)
+
+
+@pytest.mark.long
 def test_unsafe_sets_are_refused_with_advice_that_works(host):
     socket = "[Socket]\nListenStream=/run/s.sock\n[Install]\nWantedBy=sockets.target\n"
     units = {"a.service": BOUND + SLEEPS, "b.service": BOUND + SLEEPS, "s.socket": socket}
