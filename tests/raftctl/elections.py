@@ -139,7 +139,7 @@ class Machine:
         self.file_state = "disabled"
         self.check_status: int | None = 0
         """None: the check hangs."""
-        self.has_leftovers = False
+        self.has_leftovers = self.disk_hangs = False
         self.said: list[str] = []
         self.host: FakeHost | None = None
         self.is_cut = False

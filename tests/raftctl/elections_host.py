@@ -97,7 +97,7 @@ class FakeHost(Host):
 
     def kill(self, unit, group):
         self._machine.end("signal")
-        self._machine.has_leftovers = False
+        self._machine.has_leftovers &= self._machine.disk_hangs
 
     def remove_address(self, unit, group):
         self._machine.has_address = False

@@ -40,9 +40,12 @@ def last_move(world):
 
 def test_leftover_processes_are_killed_before_the_lock_is_released():
     world = three()
-    world["node1"].has_leftovers = True
+    world["node1"].has_leftovers = world["node1"].disk_hangs = True
     wish(world, "node3")
-    world.run(3)
+    world.run(30)
+    assert world.states()["node1"] == "cannot stop app.service"
+    world["node1"].disk_hangs = False
+    world.run(9)
     assert world.running() == ["node3"]
     assert last_move(world) == ("node3", "node1", "an administrator has moved it")
 
