@@ -1,6 +1,6 @@
 """HTTP/2, by libnghttp2: `Http2` is the `Session` of a connection, with an exchange per stream.
 
-The library checks frames and headers, does flow control, and ends floods of control frames. Its
+The library checks frames, does HPACK and flow control, and ends floods of control frames. Its
 callbacks only take notes: handlers run after it has returned.
 
 Each stream may send 64 KiB. Only a few at a time get a window for more, so many large requests on
@@ -82,6 +82,7 @@ class Http2:
         self.headers: dict[bytes, bytes] = {}
         """Those that are arriving. Blocks of headers are never interleaved."""
         self.header_bytes = 0
+        self.newest_id = 0
         self.uncredited = 0
         self.wants_input = True
         self._large: set[_Stream] = set()
@@ -228,7 +229,8 @@ def _on_frame(_: int, address: int, session: Http2) -> int:
     if frame.type > nghttp2.HEADERS:
         return 0
     stream = session.streams.get(frame.stream_id)
-    if stream is None and frame.type == nghttp2.HEADERS and b":method" in session.headers:
+    if stream is None and frame.type == nghttp2.HEADERS and frame.stream_id > session.newest_id:
+        session.newest_id = frame.stream_id
         stream = session.open(frame.stream_id)
     if stream is None:
         return 0

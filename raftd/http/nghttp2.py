@@ -113,7 +113,8 @@ def callbacks(**functions: Callable[..., int]) -> c_void_p:
 
 def options() -> c_void_p:
     made = _new("option")
-    for name in ("no_auto_window_update", "no_closed_streams"):
+    # HTTP's rules for headers would refuse etcd's Go clients: some send a URL as :authority.
+    for name in ("no_auto_window_update", "no_closed_streams", "no_http_messaging"):
         _function(f"option_set_{name}", c_int, result=None)(made, 1)
     name = "option_set_stream_reset_rate_limit"
     if hasattr(_library, f"nghttp2_{name}"):

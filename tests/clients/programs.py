@@ -61,9 +61,9 @@ def running(*command, **options):
 
 
 @contextmanager
-def real_etcd(directory):
-    """A cluster of one etcd 3.5. Yields its URL."""
-    url, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+def real_etcd(directory, version="3.5", url=None):
+    """A cluster of one etcd. Yields its URL."""
+    url, peer = url or f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
 
     def is_healthy():
         try:
@@ -73,7 +73,7 @@ def real_etcd(directory):
             return False
 
     with running(
-        etcd_program("etcd"),
+        etcd_program("etcd", version),
         *(f"--data-dir={directory}", "--log-level=error", "--unsafe-no-fsync"),
         *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
         *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),

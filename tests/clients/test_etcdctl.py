@@ -106,7 +106,7 @@ def test_its_locks_and_those_of_raftctl_exclude_each_other(etcdctl):
             assert not select.select([waiter.stdout], [], [], 0.3)[0]
             holder.stdin.close()
             assert waiter.stdout.readline().strip() == key
-            attempt = [*raftctl, "--no-wait", "--", "echo", "ran"]
+            attempt = [*raftctl, "--wait=0", "--", "echo", "ran"]
             assert subprocess.run(attempt, check=False, **PIPES).stdout == ""
             waiter.terminate()
             waiter.wait()

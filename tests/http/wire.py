@@ -17,6 +17,8 @@ from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
 
 MiB = 1 << 20
+AUTHORITY = "http://x:2379"
+"""Against the rules, as from etcdctl 3.4."""
 
 
 class Server:
@@ -124,7 +126,12 @@ class Streams:
 
     def request(self, path, body=b"", *, end=True, headers=()):
         stream = self.h2.get_next_available_stream_id()
-        start = [(":method", "POST"), (":scheme", "http"), (":authority", "x"), (":path", path)]
+        start = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":authority", AUTHORITY),
+            (":path", path),
+        ]
         self.h2.send_headers(stream, [*start, *headers])
         self.write(stream, body, end=end)
         return stream
