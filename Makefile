@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth deb test-system test-system-all lock clean
+.PHONY: help demo test test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb test-system test-system-all lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -31,6 +31,7 @@ help:
 	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
 	@echo 'make bench   raftd and etcd in turns, with ratios; QUICK=1 for a minute, ONLY=put-100,get-100'
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
+	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root); ONLY=, MINUTES='
 	@echo 'make deb     the Debian packages, in dist/'
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
@@ -118,6 +119,10 @@ deb:
 # Debian systems booted with systemd-nspawn, as root; where that cannot be, skipped with the reason.
 test-system: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/package
+
+bench-failover: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.failover \
+		$(ONLY) $(call option,MINUTES,minutes)
 
 test-system-all: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/package

@@ -19,7 +19,7 @@ import trio
 
 import raftd
 from raftd.api.api import Api
-from raftd.api.own_keys import keep_own_keys
+from raftd.api.publishing import publish_node
 from raftd.api.session_files import SessionFiles
 from raftd.config import config as configuration
 from raftd.config import credentials
@@ -222,7 +222,7 @@ async def _serve(
             reload.ports.append(port.reload)
             await nursery.start(port.serve)
         nursery.start_soon(
-            keep_own_keys, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
+            publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
         )
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.makes_progress)

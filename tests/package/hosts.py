@@ -34,7 +34,7 @@ def _ip(*words: str) -> None:
 class Hosts(Mapping[str, Machine]):
     def __init__(self, machines: dict[str, Machine], network: str) -> None:
         self._machines = machines
-        self._network = network
+        self.network = network
 
     def __getitem__(self, node: str) -> Machine:
         return self._machines[node]
@@ -89,10 +89,10 @@ class Hosts(Mapping[str, Machine]):
     def cut(self, node: str) -> None:
         """Nothing reaches the host, and nothing that it sends arrives. Its interface stays up. The
         host is connected again after `heal`, and when it boots."""
-        _ip("-n", self._network, "link", "set", f"vb-{node}", "nomaster")
+        _ip("-n", self.network, "link", "set", f"vb-{node}", "nomaster")
 
     def heal(self, node: str) -> None:
-        _ip("-n", self._network, "link", "set", f"vb-{node}", "master", "br0")
+        _ip("-n", self.network, "link", "set", f"vb-{node}", "master", "br0")
 
     def power_off(self, node: str) -> None:
         self[node].power_off()

@@ -3,7 +3,7 @@
 import trio
 
 from raftd.api.access import DAEMON
-from raftd.api.own_keys import LOOK_INTERVAL, keep_own_keys
+from raftd.api.publishing import LOOK_INTERVAL, publish_node
 from raftd.api.store import Store
 from tests.api.test_leases import CALM
 from tests.node.cluster import running
@@ -12,7 +12,7 @@ AS_DAEMON = {"caller": DAEMON, "timeout": 5}
 
 
 def start(host, boot=None):
-    host.node.core.scheduler.in_task(keep_own_keys, host.node, Store(host.node), boot)
+    host.node.core.scheduler.in_task(publish_node, host.node, Store(host.node), boot)
 
 
 async def values(host, prefix, after):

@@ -1,4 +1,4 @@
-"""`keep_own_keys`: the task that writes what raftctl on other hosts must know about this node.
+"""`publish_node`: the task that writes what raftctl on other hosts must know about this node.
 
     raftd/drained/NODE   exists while the node is drained, so that units leave its host
     raftd/boots/NODE     the host's boot id, if there are jobs: runs of earlier boots are lost
@@ -24,7 +24,7 @@ LOOK_INTERVAL = 10.0
 """Seconds after which a key that somebody else has changed is put right."""
 
 
-async def keep_own_keys(
+async def publish_node(
     node: Node, store: Store, boot: bytes | None, urls: bytes | None = None
 ) -> None:
     """Run until cancelled. `boot` is None if the boot id is not known."""
