@@ -72,7 +72,7 @@ class Call(ABC):
     size = 0
     """Of the request."""
     on_done: Callable[[], object] | None = None
-    """Is called when the node has answered a quick call."""
+    """Gives its place in the `Gate` to the next call."""
 
     def __init__(self, port: Port, exchange: Exchange, method: Method, caller: Caller) -> None:
         self.port = port
@@ -151,6 +151,9 @@ class Call(ABC):
         elif not exchange.is_complete:
             exchange.expect_more()
             exchange.on_input = self._more_input
+        elif not exchange.has_room:  # a serializable read would make its response at once
+            exchange.on_input = self._take_request
+            exchange.when_room(exchange.tell_again)
         elif self.method.writes:
             self.size = len(exchange.body)
             self.port.gate.enter(self)
@@ -161,8 +164,8 @@ class Call(ABC):
         if self.exchange.is_complete or self.exchange.problem:
             self._take_request()
 
-    def dispatch(self) -> bool:
-        """Pass the only request to the handler. Returns False if the call has failed at once."""
+    def dispatch(self) -> None:
+        """Pass the only request to the handler."""
         try:
             request = self._only_request()
             if self.method.kind is Kind.QUICK:
@@ -171,8 +174,12 @@ class Call(ABC):
                 self.spawn(partial(self._run, request))
         except Exception as error:
             self.fail(error)
-            return False
-        return True
+            self.leave_gate()
+
+    def leave_gate(self) -> None:
+        on_done, self.on_done = self.on_done, None
+        if on_done is not None:
+            on_done()
 
     def _only_request(self) -> Message:
         found = self._next_request()
@@ -199,8 +206,7 @@ class Call(ABC):
         except Exception as error:
             self.fail(error)
         self.exchange.release()
-        if self.on_done is not None:
-            self.on_done()
+        self.leave_gate()
 
     def reply(self, response: Message) -> None:
         self.reply_encoded(self.encode(response))
@@ -224,11 +230,13 @@ class Call(ABC):
 
     def spawn(self, work: Callable[[], Awaitable[object]]) -> None:
         """Run `work` until the client leaves, its deadline comes, or the port ends the call."""
-        if not self.exchange.is_gone:
-            scope = trio.CancelScope(deadline=self.deadline)
-            self.exchange.on_close = scope.cancel
-            self.exchange.retain()
-            self.port.scheduler.in_task(self._supervise, work, scope)
+        if self.exchange.is_gone:
+            self.leave_gate()
+            return
+        scope = trio.CancelScope(deadline=self.deadline)
+        self.exchange.on_close = scope.cancel
+        self.exchange.retain()
+        self.port.scheduler.in_task(self._supervise, work, scope)
 
     async def _supervise(
         self, work: Callable[[], Awaitable[object]], scope: trio.CancelScope
@@ -243,6 +251,7 @@ class Call(ABC):
             self.fail(error)
         finally:
             self.exchange.release()
+            self.leave_gate()
 
     async def _run(self, *request: Message) -> None:
         if self.method.kind is Kind.TASK:

@@ -14,6 +14,7 @@ from raftd.scheduler.scheduler import Scheduler
 SMALL_BYTES = 1 << 10
 """Such requests never wait. The listener's budget limits their number."""
 BYTES_UNDER_WAY = 4 << 20
+_BYTES_PER_TURN = 64 << 10
 
 
 class Gate:
@@ -24,7 +25,7 @@ class Gate:
         """Connections take turns."""
 
     def enter(self, call: Call) -> None:
-        """Dispatch a quick call, now or later."""
+        """Dispatch the call, now or later."""
         if call.size <= SMALL_BYTES:
             call.dispatch()
             return
@@ -40,15 +41,24 @@ class Gate:
             self._waiting[call.exchange.connection] = calls
 
     def _admit(self) -> None:
+        left = _BYTES_PER_TURN
         while self._waiting and self._free > 0:
+            if left <= 0:
+                self._admit_later()
+                return
             call = next(iter(next(iter(self._waiting.values()))))
             self._remove(call)
             call.exchange.on_close = None
             self._free -= call.size
             call.on_done = partial(self._leave, call.size)
-            if not call.dispatch():
-                self._free += call.size
+            left -= call.size
+            call.dispatch()
 
     def _leave(self, size: int) -> None:
         self._free += size
-        self._scheduler.soon(self._admit)
+        if self._waiting:
+            self._admit_later()
+
+    def _admit_later(self) -> None:
+        """In the next turn, and once."""
+        self._scheduler.next(partial(self._scheduler.soon, self._admit))

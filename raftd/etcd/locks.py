@@ -114,31 +114,30 @@ async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item
             DEFAULT_TTL_MS, 0, caller=call.caller, timeout=call.timeout
         )
         lease = held.id
-    with call.port.lasting(call):
-        with trio.CancelScope(shield=True):  # or the key could not be removed again
-            own = await _queue(call, key_of(name, lease), lease, value)
-        try:
+    queued = _queue(call, key_of(name, lease), lease, value)
+    try:
+        with call.port.lasting(call):
+            (own,) = items_of(await queued)
+            call.leave_gate()
             while not await _is_first(call, name, own):
                 await call.turn()
-        except trio.Cancelled:
-            if not call.port.is_stopping:  # else the client asks another node, and keeps its place
-                _leave(call, name, own)
-            raise
-    return own
-
-
-async def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> Item:
-    is_there = Condition(key, b"", "created", ">", 0)
-    if value is not None:
-        is_there = Condition(key, b"", "value", "=", value)
-    read = Select(key, keys_only=True)
-    txn = Transaction((is_there,), (read,), (Assign(key, value or b"", lease), read))
-    try:
-        return items_of(await _transact(call, txn))[0]
+    except trio.Cancelled:
+        if not call.port.is_stopping:  # else the client asks another node, and keeps its place
+            queued.promise.when_done(lambda _: _leave(call, name, queued))
+        raise
     except CallFailed as error:
         if error.code in {Code.NO_SUCH_LEASE, Code.LEASE_CLOSED}:
             raise Failure(_NO_LEASE) from None
         raise
+    return own
+
+
+def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> Answer[Transacted]:
+    is_there = Condition(key, b"", "created", ">", 0)
+    if value is not None:
+        is_there = Condition(key, b"", "value", "=", value)
+    read, assign = Select(key, keys_only=True), Assign(key, value or b"", lease)
+    return _transact(call, Transaction((is_there,), (read,), (assign, read)))
 
 
 async def _is_first(call: Call, name: bytes, own: Item) -> bool:
@@ -159,14 +158,14 @@ async def _is_first(call: Call, name: bytes, own: Item) -> bool:
     return False
 
 
-def _leave(call: Call, name: bytes, own: Item) -> None:
+def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
     """The client has given up. If its key has won meanwhile, it stays: the client may have asked
     another node, which has told it so. Nobody waits for this; at worst the lease ends the key."""
-    has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
-    exists = Condition(own.key, b"", "created", "=", own.created)
-    txn = Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),))
     with suppress(CallFailed):
-        call.api.intervals.transact(txn, caller=call.caller, timeout=call.port.timeout)
+        (own,) = items_of(queued.decode(queued.promise.result()))
+        has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
+        exists = Condition(own.key, b"", "created", "=", own.created)
+        _transact(call, Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),)))
 
 
 def _oldest(call: Call, name: bytes, revision: int = 0) -> Answer[Found]:

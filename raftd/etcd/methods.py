@@ -59,8 +59,12 @@ METHODS = (
     Method("Lease/LeaseLeases", "lease/leases kv/lease/leases", pb.Empty, leases.list_leases),
     Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock),
     Method("Lock/Unlock", "lock/unlock", pb.UnlockRequest, locks.unlock),
-    Method("Election/Campaign", "election/campaign", pb.CampaignRequest, locks.campaign),
-    Method("Election/Proclaim", "election/proclaim", pb.ProclaimRequest, locks.proclaim),
+    Method(
+        "Election/Campaign", "election/campaign", pb.CampaignRequest, locks.campaign, writes=True
+    ),
+    Method(
+        "Election/Proclaim", "election/proclaim", pb.ProclaimRequest, locks.proclaim, writes=True
+    ),
     Method("Election/Leader", "election/leader", pb.LeaderRequest, locks.leader),
     Method("Election/Observe", "election/observe", pb.LeaderRequest, locks.observe, Kind.RESPONSES),
     Method("Election/Resign", "election/resign", pb.ResignRequest, locks.resign),

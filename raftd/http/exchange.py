@@ -74,6 +74,12 @@ class Exchange(ABC):
         self.waiting_since = None
         self.hold(-size)
 
+    def tell_again(self) -> None:
+        """Call `on_input` in one of the connection's next turns."""
+        if not self.is_gone:
+            self.connection.news[self] = None
+            self.connection.resume()
+
     def hold(self, size: int) -> bool:
         """Count bytes against the budget until the exchange is over, or give some back. Returns
         False if there are too few."""

@@ -3,6 +3,7 @@
 import json
 import random
 
+import pytest
 import trio
 
 from raftd.etcd.methods import METHODS
@@ -89,6 +90,45 @@ async def test_bad_messages_get_clear_errors(autojump_clock, port):
         assert text in rpc.status[1]
     from_a_page = post(b'{"key":"YQ=="}', b"/v3/kv/put", b"Origin: https://example.org\r\n")
     assert b" 403 " in await port.server.connect().ask(from_a_page)
+
+
+async def test_responses_are_made_only_as_fast_as_the_client_reads(
+    autojump_clock, port, monkeypatch
+):
+    monkeypatch.setattr("raftd.http.connection.UNSENT_BYTES", 300_000)
+    await port.call("Put", key=b"a", value=bytes(200_000))
+    calls = [
+        await port.begin("Range", {"key": b"a", "serializable": n % 2 == 0}) for n in range(20)
+    ]
+    assert port.server.used < 700_000
+    for each in calls:
+        each.read_on()
+    await port.wait(1)
+    assert [each.responses[0].count for each in calls] == [1] * 20
+
+
+@pytest.mark.parametrize("method", ["Put", "Campaign"])
+async def test_large_writes_give_their_place_back_however_they_end(autojump_clock, port, method):
+    port.port.gate._free = 1
+    name = "key" if method == "Put" else "name"
+    port.isolate()
+    requests = [{name: key, "value": bytes(2000)} for key in (b"a", b"a", bytes(5000), b"a", b"a")]
+    calls = [await port.begin(method, each) for each in requests]
+    assert calls[2].status is None
+    calls[1].cancel()
+    calls[0].cancel()
+    await port.wait()
+    port.cluster.network.heal()
+    await port.wait(8)
+    assert (calls[2].status[0], calls[3].status[0], port.port.gate._free) == (3, 0, 1)
+
+
+async def test_a_long_list_is_complete(autojump_clock, port):
+    for part in (b"a", b"b"):
+        puts = [{"request_put": {"key": b"%s%d" % (part, n)}} for n in range(600)]
+        await port.call("Txn", success=puts)
+    port.port.scheduler.in_thread = port.host.node.core.scheduler.in_thread  # in virtual time
+    assert len((await port.call("Range", key=b"a", range_end=b"c")).kvs) == 1200
 
 
 async def test_a_stream_of_json_may_be_cut_anywhere(autojump_clock, port):

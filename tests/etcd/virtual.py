@@ -60,8 +60,8 @@ def _body(method, requests):
 
 
 class Served:
-    def __init__(self, cluster, host, server):
-        self.cluster, self.host, self.server = cluster, host, server
+    def __init__(self, cluster, host, port, server):
+        self.cluster, self.host, self.port, self.server = cluster, host, port, server
         self.streams = Streams(server.connect())
 
     def raw(self, method, body, *, end=True, headers=()):
@@ -98,7 +98,8 @@ async def served(directory):
         host, _ = await cluster.followers()
         api = Api(host.node, reload=bool)
         api.leases._boot_clock = trio.current_time
+        await api.endpoints.until_upgraded()
         port = Port(scheduler, api, Etcd())
         scheduler.in_task(port.serve)
         async with Server(scheduler, listener=port.listener) as server:
-            yield Served(cluster, host, server)
+            yield Served(cluster, host, port, server)
