@@ -16,7 +16,17 @@ from tests.bench import events, generator
 from tests.bench.etcd import Etcd
 from tests.bench.results import Results, describe_machine
 from tests.bench.rounds import Rounds
-from tests.bench.scenarios import LARGE, LEASES, SCENARIOS, SIZES, SMALL, WATCHERS, WINDOW, Scenario
+from tests.bench.scenarios import (
+    GRPC_VALUES,
+    LARGE,
+    LEASES,
+    SCENARIOS,
+    SIZES,
+    SMALL,
+    WATCHERS,
+    WINDOW,
+    Scenario,
+)
 from tests.bench.systems import NODES, Cluster, Raftd
 
 RESTART_KEYS = 100_000
@@ -62,7 +72,9 @@ def compare(plan: Plan, say: Callable[[str], None]) -> Results:
     directory = Path(tempfile.mkdtemp(prefix="raftd-bench-", dir=plan.directory))
     try:
         run = _Run(plan, directory, say)
-        if plan.scenarios:
+        if any(each.grpc for each in plan.scenarios):
+            run.speeds_with_grpc()
+        if not all(each.grpc for each in plan.scenarios):
             run.speeds()
         for event in EVENTS:
             if plan.wants(event):
@@ -120,7 +132,7 @@ class _Run:
                 if each not in possible:
                     self.found.left_out.append(f"{each.name}: Go is missing")
             for size in (SMALL, LARGE):
-                scenarios = [each for each in possible if each.size == size]
+                scenarios = [each for each in possible if each.size == size and not each.grpc]
                 headline = [each for each in scenarios if each.headline or plan.only]
                 rest = [each for each in scenarios if each not in headline]
                 if not scenarios:
@@ -132,7 +144,30 @@ class _Run:
                     rounds.take(headline, plan.rounds, plan.seconds)
                 if rest:
                     rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.6)
-                rounds.remember_memory(size)
+                rounds.remember_memory(SIZES[size])
+
+    def speeds_with_grpc(self) -> None:
+        """With clusters of their own, because the port costs memory."""
+        plan = self._plan
+        if "etcd" not in self._commands:
+            self.found.left_out.append("the rows for gRPC: they need etcd's generator")
+            return
+        self._say("gRPC")
+        commands = dict.fromkeys(("raftd", "etcd"), self._commands["etcd"])
+        with ExitStack() as stack:
+            clusters = [self._make(system, grpc=True) for system in commands]
+            for cluster in clusters:
+                stack.callback(cluster.close)
+                cluster.start()
+            deadline = self._deadline(0.75 if plan.only else 0.2)
+            rounds = Rounds(clusters, commands, self.found, deadline, self._say)
+            rounds.fill(SMALL)
+            scenarios = [each for each in plan.scenarios if each.grpc]
+            headline = [each for each in scenarios if each.headline or plan.only]
+            rounds.take(headline, plan.rounds, plan.seconds)
+            rounds.remember_memory(GRPC_VALUES)
+            if rest := [each for each in scenarios if each not in headline]:
+                rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.6)
 
     def failover(self) -> None:
         for system in self._commands:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from tests.bench.results import Results
+from tests.bench.scenarios import GRPC_VALUES
 from tests.bench.systems import ELECTION_TIMEOUT_MS
 
 MANY_ENTRIES = 1_000_000
@@ -66,6 +67,14 @@ def goals(found: Results) -> list[Goal]:
             ),
             0.7,
         ),
+        Goal("gRPC: throughput of 100 writers", _ratio(found, "grpc-put-100", "rate"), 0.8),
+        Goal("gRPC: throughput of 100 readers", _ratio(found, "grpc-get-100", "rate"), 1.0),
+        Goal(
+            "gRPC: leader's peak RSS",
+            _memory(found, "grpc-put-100", GRPC_VALUES),
+            0.6,
+            at_most=True,
+        ),
         Goal("failover, to the mean election timeout", failover(found, "raftd"), 1.5, at_most=True),
         restart("killed", rebuilt=False),
         restart("state lost too", rebuilt=True),
@@ -84,11 +93,11 @@ def _ratio(found: Results, scenario: str, field: str) -> float | None:
     return found.ratio(scenario, "raftd", of)
 
 
-def _memory(found: Results) -> float | None:
+def _memory(found: Results, work: str = "put-400", after: str = "128 B") -> float | None:
     """None until both have done as much work as the goal requires."""
-    if not (found.samples("put-400", "raftd") and found.samples("put-400", "etcd")):
+    if not (found.samples(work, "raftd") and found.samples(work, "etcd")):
         return None
-    peaks = {row.system: row.peak for row in found.memory if row.leader and row.after == "128 B"}
+    peaks = {row.system: row.peak for row in found.memory if row.leader and row.after == after}
     if {"raftd", "etcd"} <= peaks.keys():
         return peaks["raftd"] / peaks["etcd"]
     return None

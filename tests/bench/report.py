@@ -71,6 +71,7 @@ def _speeds(found: Results) -> Iterator[str]:
     if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"
         yield "as raftd's always have; the ratios there are of raftd's usual figures to that."
+        yield "grpc: raftd at its etcd port, with the same client and connections as etcd."
 
 
 def _scenarios(found: Results, systems: list[str]) -> list[str]:
@@ -88,7 +89,7 @@ def _speed(found: Results, scenario: str, system: str) -> str:
 
 
 def _ratios(found: Results, scenario: str, other: str) -> str:
-    own = scenario.removesuffix("-apart")
+    own = scenario if found.samples(scenario, "raftd") else scenario.removesuffix("-apart")
     ratios = [
         found.ratio(own, "raftd", of, other_scenario=scenario, other=other)
         for of in _FIELDS.values()

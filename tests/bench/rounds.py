@@ -13,7 +13,7 @@ from tests.bench import generator
 from tests.bench.generator import Sample
 from tests.bench.processes import cpu_seconds, memory
 from tests.bench.results import MemoryRow, Results, Row
-from tests.bench.scenarios import KEYS, SIZES, WINDOW, Scenario
+from tests.bench.scenarios import KEYS, WINDOW, Scenario
 from tests.bench.systems import Cluster
 
 IDLE_S = 3.0
@@ -76,7 +76,7 @@ class Rounds:
             for scenario in scenarios:
                 # The first one shares the machine with what the last scenario has left to do.
                 for cluster in self._clusters[:: -1 if number % 2 else 1]:
-                    if scenario.apart and cluster.name != "etcd":
+                    if scenario.apart and cluster.name != "etcd" and not scenario.grpc:
                         continue
                     leader = cluster.leader()
                     sample = self._measure(cluster, leader, scenario, seconds)
@@ -85,13 +85,13 @@ class Rounds:
             longest = max(longest, time.monotonic() - begin)
             self._say(f"round {number + 1} of {rounds}: {time.monotonic() - begin:.0f} s")
 
-    def remember_memory(self, size: int) -> None:
+    def remember_memory(self, after: str) -> None:
         for cluster in self._clusters:
             leader = cluster.pids()[cluster.leader()]
             for pid in cluster.pids():
                 now = memory(pid)
                 self._results.memory.append(
-                    MemoryRow(cluster.name, SIZES[size], pid == leader, now.peak, now.anonymous)
+                    MemoryRow(cluster.name, after, pid == leader, now.peak, now.anonymous)
                 )
 
     def _measure(self, cluster: Cluster, leader: int, scenario: Scenario, seconds: float) -> Sample:

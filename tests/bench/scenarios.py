@@ -7,6 +7,7 @@ import msgspec
 SMALL = 128
 LARGE = 16 << 10
 SIZES = {SMALL: "128 B", LARGE: "16 KiB"}
+GRPC_VALUES = "128 B gRPC"
 KEYS = {SMALL: 10_000, LARGE: 1_000}
 """The number of different keys. All of them have a value before the measurement."""
 WINDOW = 1000
@@ -22,7 +23,8 @@ class Scenario(msgspec.Struct, frozen=True):
     raftd this makes no difference, because each client has its own connection to the socket.
     Otherwise, etcd's clients share one gRPC connection, as the goroutines of one program do,
     because etcd is fastest that way. `watchers`: so many watch all keys, and a put ends when they
-    have seen it. `headline`: there are goals for it."""
+    have seen it. `headline`: there are goals for it. `grpc`: raftd is asked at its etcd port, by
+    the same generator as etcd."""
 
     name: str
     operation: str = "put"
@@ -33,6 +35,7 @@ class Scenario(msgspec.Struct, frozen=True):
     apart: bool = False
     watchers: int = 0
     headline: bool = False
+    grpc: bool = False
 
 
 def _small(operation: str) -> list[Scenario]:
@@ -71,4 +74,12 @@ SCENARIOS = (
     Scenario("put-1-watched", watchers=WATCHERS),
     *_large("put"),
     *_large("get"),
+    Scenario("grpc-put-100", clients=100, grpc=True, headline=True),
+    Scenario("grpc-get-100", "get", 100, grpc=True, headline=True),
+    Scenario("grpc-put-1", grpc=True),
+    Scenario("grpc-get-1", "get", grpc=True),
+    Scenario("grpc-txn-100", "txn", 100, grpc=True),
+    Scenario("grpc-put-100-apart", clients=100, grpc=True, apart=True),
+    Scenario("grpc-get-100-apart", "get", 100, grpc=True, apart=True),
+    Scenario("grpc-put-1-watched", watchers=WATCHERS, grpc=True),
 )

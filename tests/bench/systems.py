@@ -65,10 +65,11 @@ class Raftd:
         name: str = "raftd",
         source: Path | None = None,
         addresses: str = "tcp",
+        grpc: bool = False,
         **settings: Any,
     ) -> None:
         """`source` is the tree of the raftd to run; the default is this one. `addresses` is tcp,
-        tls or ipc."""
+        tls or ipc. With `grpc`, the targets are etcd ports."""
         self.name = name
         self.directory = directory
         names = [f"node{number}" for number in range(1, nodes + 1)]
@@ -95,6 +96,9 @@ class Raftd:
             for name in names
         ]
         for node in self.nodes:
+            if grpc:
+                url = f"http://127.0.0.1:{free_port()}"
+                node.settings["etcd"] = {"listen": url, "allow_plaintext": True}
             if source:
                 node.environment["PYTHONPATH"] = str(source.absolute())
             if addresses == "tls":
@@ -126,6 +130,8 @@ class Raftd:
         return wait_until(agreed, f"{self.name} has a leader")[0]
 
     def target(self, node: int) -> str:
+        if port := self.nodes[node].settings.get("etcd"):
+            return port["listen"].removeprefix("http://")
         return str(self.nodes[node].socket)
 
     def pids(self) -> list[int]:
