@@ -11,6 +11,7 @@ from raftd import __version__
 from raftd.config.check_config import check_config
 from raftd.daemon.run import run
 from raftd.exit_status import MEANINGS, ExitStatus
+from raftd.offline.export import export
 from raftd.offline.inspect import inspect
 from raftd.offline.recover import recover
 from raftd.offline.repair_command import repair
@@ -72,6 +73,7 @@ cli.add_command(inspect)
 cli.add_command(repair)
 cli.add_command(recover)
 cli.add_command(restore)
+cli.add_command(export)
 
 
 def main() -> None:

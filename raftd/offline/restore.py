@@ -1,4 +1,4 @@
-"""`raftd restore FILE`: make a new cluster from a backup."""
+"""`raftd restore FILE`: make a new cluster from a backup of raftd or etcd."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import time
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
@@ -19,23 +18,19 @@ from raftd.exit_status import ExitStatus
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import KeyStore
 from raftd.offline import founding, offline
+from raftd.offline.sources import open_source
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
 from raftd.setup import hosts, new_file
 from raftd.setup.output import say_tokens
-from raftd.state_machine import copies, database
-from raftd.state_machine.errors import Damaged
-from raftd.state_machine.kv import leases
-from raftd.state_machine.kv.tables import KeyValueTables
-from raftd.storage import backup
-from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.backup import Backup
 from raftd.storage.directory import node_in
 from raftd.storage.disk import DirectoryMismatch, StorageError
-from raftd.storage.files import REAL_FILES, naming
+from raftd.storage.files import REAL_FILES
 
 
-@click.command("restore", short_help="Start a new cluster from a backup.")
+@click.command("restore", short_help="Start a new cluster from a backup of raftd or etcd.")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False))
 @click.option(
     "--config",
@@ -66,8 +61,19 @@ from raftd.storage.files import REAL_FILES, naming
     help="Restore only this host, with a new key, and print a token for `raftd join` on each other "
     "one. This needs no configuration. It is the default if CONFIG has own_keys = true.",
 )
+@click.option(
+    "--keep-leases",
+    is_flag=True,
+    help="Keep the leases of an etcd snapshot, and their keys. With this you state that no client "
+    "has reached etcd since the snapshot began; otherwise two could hold the same lock.",
+)
 def restore(
-    file: Path, configuration: Path | None, given: str | None, chosen: int | None, with_tokens: bool
+    file: Path,
+    configuration: Path | None,
+    given: str | None,
+    chosen: int | None,
+    with_tokens: bool,
+    keep_leases: bool,
 ) -> None:
     """Make the data directory of this node from the backup FILE, for a new cluster.
 
@@ -78,17 +84,21 @@ def restore(
     The log of the new cluster begins at a much higher entry than the old one ended, so that no
     revision is ever used twice. All hosts must begin at the same entry. Nodes that do not refuse
     each other.
+
+    FILE may also come from `etcdctl snapshot save`. Keys keep their revisions and versions, but not
+    their history. The members are those of CONFIG or --members.
     """
     new_file.remove_trial(configuration)
     if with_tokens and configuration is None and not new_file.is_configured():
-        _restore_with_tokens(file, None, given, chosen)
+        _restore_with_tokens(file, None, given, chosen, keep_leases)
         return
     config = load_or_exit(configuration or only_configuration())
     if with_tokens or config.own_keys:
-        _restore_with_tokens(file, config, given, chosen)
+        _restore_with_tokens(file, config, given, chosen, keep_leases)
         return
-    with offline.exit_statuses(), offline.opened(file) as source:
-        about = backup.read(source)
+    with offline.exit_statuses(), offline.opened(file) as opened:
+        source = open_source(opened, config, given, keep_leases=keep_leases)
+        about = source.about
         target = Path(os.path.realpath(config.data_dir))
         _demand_no_data(target)
         first_index = _first_index(about, chosen)
@@ -98,8 +108,8 @@ def restore(
         begin = SnapshotMetadata(first_index - 1, about.last_included_term, members)
         cluster_id = founding.new_cluster_id(config, about, first_index)
         identity = new_identity(REAL_FILES, config.name, cluster_id)
-        seed(REAL_FILES, target, identity, begin, partial(_write_state, source, about, first_index))
-    click.echo(f"Restored all entries up to {about.last_included_index} to {target}.")
+        seed(REAL_FILES, target, identity, begin, partial(source.write_state, first_index))
+    source.report(target)
     offline.rows([("Cluster id", cluster_id.hex()), ("Members", ", ".join(members.members))])
     others = [name for name in members.members if name != config.name]
     if not others:
@@ -109,17 +119,18 @@ def restore(
             "\nThe cluster id must be the same on all hosts. Restore all, then start the nodes."
         )
     else:
-        _tell_next(file, given, first_index, others, target)
+        _tell_next(file, given, first_index, others, target, keep_leases)
 
 
 def _restore_with_tokens(
-    file: Path, config: Config | None, given: str | None, chosen: int | None
+    file: Path, config: Config | None, given: str | None, chosen: int | None, keep_leases: bool
 ) -> None:
     """Make a cluster whose only voter is this node. No certificate of the old one counts in it."""
     from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
 
-    with offline.exit_statuses(), offline.opened(file) as source:
-        about = backup.read(source)
+    with offline.exit_statuses(), offline.opened(file) as opened:
+        source = open_source(opened, config, given, keep_leases=keep_leases)
+        about = source.about
         node, addresses = restore_tokens.prepare(config, about, given)
         target = Path(os.path.realpath(node.config.data_dir))
         _demand_no_data(target)
@@ -131,13 +142,13 @@ def _restore_with_tokens(
         offline.become_owner_of(target)
 
         def write(path: Path) -> None:
-            _write_state(source, about, first_index, path)
+            source.write_state(first_index, path)
             store.save(keyring)
 
         begin = SnapshotMetadata(first_index - 1, about.last_included_term, members)
         identity = new_identity(REAL_FILES, node.name, REAL_FILES.random(16))
         seed(REAL_FILES, target, identity, begin, write)
-    click.echo(f"Restored all entries up to {about.last_included_index} to {target}.")
+    source.report(target)
     offline.rows([("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))])
     click.echo("\nStart the node. Do not restore the other hosts: move their old data away.")
     say_tokens(invited)
@@ -168,32 +179,6 @@ def _first_index(about: Backup, chosen: int | None) -> int:
             ExitStatus.USAGE,
         )
     return chosen
-
-
-def _write_state(source: BinaryIO, about: Backup, first_index: int, path: Path) -> None:
-    """Copy the state in the backup `source` to the new file `path`, for a cluster that begins at
-    `first_index`. Raises NoBackup, OSError."""
-    progress = offline.Progress("restoring", about.size)
-    handle = REAL_FILES.create(path)
-    try:
-        done = 0
-        for piece in backup.pieces(source, about):
-            with naming(path):
-                REAL_FILES.write_all(handle, piece, done)
-            done += len(piece)
-            progress(done)
-    finally:
-        REAL_FILES.close(handle)
-    try:
-        index = copies.verify(path, KeyValueTables(), Path(source.name))
-    except Damaged as error:
-        raise NoBackup(f"{source.name}: its state cannot be used: {error}") from error
-    if index != about.last_included_index:
-        raise NoBackup(
-            f"{source.name}: it has the state up to entry {index}, not {about.last_included_index}"
-        )
-    copies.convert(path, KeyValueTables())
-    database.begin_at(path, first_index, leases.begin_anew)
 
 
 def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Config:
@@ -233,10 +218,16 @@ def _list(members: Mapping[str, str]) -> str:
 
 
 def _tell_next(
-    file: Path, given: str | None, first_index: int, others: list[str], target: Path
+    file: Path,
+    given: str | None,
+    first_index: int,
+    others: list[str],
+    target: Path,
+    keep_leases: bool,
 ) -> None:
     command = ["raftd", "restore", str(file.absolute())]
     command += ["--members", given] if given is not None else []
+    command += ["--keep-leases"] if keep_leases else []
     command += ["--first-index", str(first_index)]
     click.echo(
         f"\nNow copy the same backup to {', '.join(others)}, and run exactly this there:\n\n"

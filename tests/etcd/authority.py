@@ -9,7 +9,8 @@ _NEW = "req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 
 
 
 class Authority:
-    def __init__(self, directory):
+    def __init__(self, directory, addresses=("127.0.0.1",)):
+        self._names = ",".join(f"IP:{each}" for each in addresses)
         self.directory, self.file = directory, directory / "ca.pem"
         self._openssl(
             f"{_NEW} -subj /CN=clients -keyout ca.key -out ca.pem"
@@ -24,7 +25,7 @@ class Authority:
         """Returns the files of the certificate and of its key."""
         self._openssl(
             f"{_NEW} -subj /CN={name} -keyout {name}.key -out {name}.pem -CA ca.pem -CAkey ca.key"
-            " -addext subjectAltName=IP:127.0.0.1"
+            f" -addext subjectAltName={self._names}"
         )
         return self.directory / f"{name}.pem", self.directory / f"{name}.key"
 

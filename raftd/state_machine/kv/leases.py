@@ -32,7 +32,7 @@ entries. No keys belong to it. It is closed from the beginning, so nobody can ke
 only the leader ends it."""
 FOUNDING_TTL_MS = 60_000
 FOUNDING_CLOSED = "it only delays new leases, because this cluster was made from older data"
-_INDEXES_PER_MS = 10
+INDEXES_PER_MS = 10
 """A new cluster begins at an index that is the time: see raftd.offline.founding."""
 
 _COLUMNS = "SELECT id, granted, ttl_ms, age_ms, closed, node, uid FROM leases"
@@ -66,7 +66,7 @@ def begin_anew(cursor: sqlite3.Cursor, first_index: int) -> None:
     """
     ids = [id_ for (id_,) in cursor.execute("SELECT id FROM leases ORDER BY id")]
     for revision, id_ in enumerate(ids, first_index - len(ids)):
-        entry = Committed(revision, 0, first_index // _INDEXES_PER_MS, None)
+        entry = Committed(revision, 0, first_index // INDEXES_PER_MS, None)
         _end(cursor, entry, (id_,))
     cursor.execute(
         "INSERT INTO leases VALUES (?, ?, ?, 0, ?, '', 0, 0)",

@@ -1,0 +1,181 @@
+"""`EtcdSource`: makes the state of a new cluster from a snapshot of etcd.
+
+Each key keeps its revisions and its version, but no history. The state depends only on the file,
+`keep_leases` and the first index, so each host can make its own. The file is read twice, to find
+the newest changes and then for their values, so that no list of keys has to fit into memory.
+"""
+
+# ruff: noqa: S608 - statements are made of constants
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import BinaryIO, NoReturn
+
+import click
+
+from raftd.api.remote_leases import MAX_TTL_MS
+from raftd.config import say
+from raftd.etcd.messages import Message
+from raftd.offline import founding
+from raftd.offline.etcd.bbolt import Malformed
+from raftd.offline.etcd.snapshot import Snapshot
+from raftd.state_machine import database, formats
+from raftd.state_machine.errors import OSErrors
+from raftd.state_machine.kv import leases, writers
+from raftd.state_machine.kv.commands import MAX_LEASE_KEYS
+from raftd.state_machine.kv.describe import show
+from raftd.state_machine.kv.intervals import VISIBLE
+from raftd.state_machine.kv.schema import event_id, revision_of
+from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
+from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.files import REAL_FILES
+
+MAX_VALUE_BYTES = 2 << 20
+_LEAST_TTL_MS = 7000
+"""What the default election timeouts need. A host's own settings must not change the state."""
+_TERM = 1
+_WRITER = writers.stored("etcd", writers.IMPORTED)
+_NAMED = 5
+_MISFITS = {
+    "keys under raftd/": f"SELECT key FROM items WHERE NOT ({VISIBLE})",
+    f"keys of over {MAX_KEY_BYTES} bytes": (
+        f"SELECT key FROM items WHERE length(key) > {MAX_KEY_BYTES}"
+    ),
+    f"values of over {MAX_VALUE_BYTES >> 20} MiB": (
+        f"SELECT key FROM events WHERE length(value) > {MAX_VALUE_BYTES}"
+    ),
+    "leases with a negative ID": "SELECT id FROM leases WHERE id < 0",
+    f"leases with over {MAX_LEASE_KEYS} keys": (
+        f"SELECT id FROM leases WHERE keys > {MAX_LEASE_KEYS}"
+    ),
+}
+
+
+class EtcdSource:
+    """A `Source` for a cluster of `members`. Raises NoBackup, OSError."""
+
+    def __init__(self, file: BinaryIO, members: Mapping[str, str], *, keep_leases: bool) -> None:
+        self._name = file.name
+        self._keep_leases = keep_leases
+        self._keys = self._leases = self._dropped = 0
+        with self._reading():
+            self._snapshot = found = Snapshot(file)
+        if found.revision > founding.MAX_FIRST_INDEX - founding.LEAST_GAP:
+            raise NoBackup(f"{self._name}: its revision, {found.revision}, is too high for raftd")
+        # The cluster id is made from this, so hosts that disagree about leases refuse each other.
+        digest = hashlib.sha256(found.sha256 + bytes([keep_leases])).hexdigest()
+        self.about = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
+
+    def write_state(self, first_index: int, path: Path) -> None:
+        REAL_FILES.close(REAL_FILES.create(path))
+        with OSErrors(path), closing(database.connect(path)) as empty:
+            empty.execute(f"PRAGMA page_size = {database.PAGE_BYTES}")
+            formats.create(empty, KeyValueTables())
+        with self._reading():
+            database.begin_at(path, first_index, self._fill)
+
+    def report(self, target: Path) -> None:
+        kept = f" and {_count(self._leases, 'lease')}" if self._keep_leases else ""
+        click.echo(
+            f"Restored {_count(self._keys, 'key')}{kept} of etcd's revision"
+            f" {self._snapshot.revision} to {target}."
+        )
+        if not self._keep_leases:
+            click.echo(
+                f"Left out {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
+                " The cluster grants no lease in its first minute: see --keep-leases."
+            )
+        if self._snapshot.users:
+            say.warning(
+                "etcd had authentication on, but raftd checks no passwords. These users and their"
+                f" roles were left out: {', '.join(map(show, self._snapshot.users))}. Give each"
+                " client its rights with `raftctl clients add`"
+            )
+
+    def _fill(self, cursor: sqlite3.Cursor, first_index: int) -> None:
+        cursor.executemany(
+            "INSERT OR REPLACE INTO items VALUES (?, ?, ?, ?, ?)",
+            (
+                (each.key, event, each.create_revision, each.version, each.lease)
+                for event, each in self._events("keys    ")
+            ),
+        )
+        cursor.execute("DELETE FROM items WHERE version = 0")
+        self._add_leases(cursor, first_index)
+        origin = writers.NO_USER, _WRITER, first_index // leases.INDEXES_PER_MS
+        self._keys = cursor.executemany(
+            "INSERT INTO events SELECT event, key, ?, 0, created, version, lease, ?, ?, ?"
+            " FROM items WHERE key = ? AND event = ?",
+            ((each.value, *origin, each.key, event) for event, each in self._events("values  ")),
+        ).rowcount
+        if misfits := "; ".join(_misfits(cursor)):
+            self._refuse(misfits)
+        cursor.execute("INSERT INTO trimmed VALUES (1, ?)", (first_index - 1,))
+        cursor.execute("UPDATE position SET last_applied_term = ?", (_TERM,))
+
+    def _events(self, activity: str) -> Iterator[tuple[int, Message]]:
+        """Each change, and for a put the id of its event."""
+        event = 0
+        for change in self._snapshot.changes(activity):
+            if not change.version:
+                yield 0, change
+                continue
+            event = max(event + 1, event_id(change.mod_revision, 1))
+            if revision_of(event) != change.mod_revision:
+                self._refuse(f"as many keys as revision {change.mod_revision} has put at once")
+            yield event, change
+
+    def _add_leases(self, cursor: sqlite3.Cursor, first_index: int) -> None:
+        self._leases = cursor.executemany(
+            "INSERT INTO leases SELECT ?1, ?2, ?3, 0, '', ?4, ?5, count(*) FROM items"
+            " WHERE lease = ?1 AND lease != 0",
+            (
+                (id_, first_index - 1, _ttl_ms(ttl), _WRITER, writers.NO_USER)
+                for id_, ttl in self._snapshot.leases()
+            ),
+        ).rowcount
+        # In etcd, a key whose lease is missing never expires.
+        cursor.execute(
+            "UPDATE items SET lease = 0 WHERE lease != 0 AND lease NOT IN (SELECT id FROM leases)"
+        )
+        if not self._keep_leases:
+            self._dropped = cursor.execute("DELETE FROM items WHERE lease != 0").rowcount
+            cursor.execute("DELETE FROM leases")
+            leases.begin_anew(cursor, first_index)
+
+    def _refuse(self, what: str) -> NoReturn:
+        raise NoBackup(
+            f"{self._name}: raftd cannot hold {what}. Remove them in etcd, compact it, and save a"
+            " new snapshot"
+        )
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
+        except Malformed as error:
+            raise NoBackup(
+                f"{self._name}: this is not a whole snapshot of etcd: {error}; make one with"
+                " `etcdctl snapshot save`"
+            ) from error
+
+
+def _count(number: int, thing: str) -> str:
+    return f"{number} {thing}{'' if number == 1 else 's'}"
+
+
+def _ttl_ms(seconds: int) -> int:
+    return min(max(seconds * 1000, _LEAST_TTL_MS), MAX_TTL_MS)
+
+
+def _misfits(cursor: sqlite3.Cursor) -> Iterator[str]:
+    for what, query in _MISFITS.items():
+        if first := cursor.execute(query).fetchmany(_NAMED):
+            names = (show(each) if isinstance(each, bytes) else f"{each:x}" for (each,) in first)
+            more = sum(1 for _ in cursor)
+            yield f"{what} ({', '.join(names)}{f' and {more} more' if more else ''})"

@@ -1,0 +1,61 @@
+"""`raftd export BACKUP FILE`: turn a backup into a snapshot for etcd."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+
+from raftd.config import say
+from raftd.exit_status import ExitStatus
+from raftd.offline import offline
+from raftd.offline.sources import BackupSource
+from raftd.setup.output import OUTPUT, report
+from raftd.state_machine.errors import sync
+from raftd.storage.files import naming
+
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@click.command("export", short_help="Turn a backup into a snapshot for etcd.")
+@click.argument("backup", metavar="BACKUP", type=_FILE)
+@click.argument("file", metavar="FILE", type=_FILE)
+@OUTPUT
+def export(backup: Path, file: Path, output: str) -> None:
+    """Write the keys and leases of BACKUP to the new FILE, for `etcdutl snapshot restore`.
+
+    BACKUP comes from `raftctl snapshot save`. Keys keep their revisions, versions and leases. Their
+    history and the keys under raftd/ are left out. Cut the clients off before you save BACKUP:
+    otherwise etcd uses revisions again that they have seen, and two could hold the same lock.
+    """
+    report(output, partial(_export, backup, file))
+
+
+def _export(backup: Path, file: Path) -> dict[str, object]:
+    from raftd.offline.etcd import exporting  # noqa: PLC0415 - it loads protobuf
+
+    if os.path.lexists(file):
+        say.fail(f"{file} exists; choose another name", ExitStatus.USAGE)
+    if not os.access(file.parent, os.W_OK):
+        say.fail(f"cannot write to {file.parent}; choose another directory", ExitStatus.USAGE)
+    with (
+        offline.exit_statuses(),
+        offline.opened(backup) as opened,
+        TemporaryDirectory(prefix=".raftd-export-", dir=file.parent) as scratch,
+    ):
+        state, part = Path(scratch, "state"), Path(scratch, "snapshot")
+        BackupSource(opened).copy_state(state, "checking")
+        part.touch(0o600)
+        with naming(file), part.open("r+b") as written:
+            counts = exporting.export(state, written)
+        sync(part)
+        part.rename(file)
+        sync(file.parent)
+    offline.rows([(name.title(), str(count)) for name, count in counts.items()])
+    command = shlex.join(["etcdutl", "snapshot", "restore", str(file.absolute())])
+    click.echo(f"\nOn each host of etcd, run this with its member's options:\n\n    {command}")
+    return {"file": str(file), **counts}

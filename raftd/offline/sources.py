@@ -1,0 +1,97 @@
+"""What a new cluster can be made from: `open_source` reads a backup, or a snapshot of etcd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import BinaryIO, Protocol
+
+import click
+
+from raftd.config import say
+from raftd.config.config import Config
+from raftd.exit_status import ExitStatus
+from raftd.offline import offline
+from raftd.state_machine import copies, database
+from raftd.state_machine.errors import Damaged
+from raftd.state_machine.kv import leases
+from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.storage import backup
+from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.files import REAL_FILES, naming
+
+
+class Source(Protocol):
+    about: Backup
+
+    def write_state(self, first_index: int, path: Path) -> None:
+        """Make the new file `path` the state of a cluster that begins at `first_index`. Raises
+        NoBackup, OSError."""
+
+    def report(self, target: Path) -> None:
+        """Say what was restored to the directory `target`."""
+
+
+def open_source(
+    file: BinaryIO, config: Config | None, given: str | None, *, keep_leases: bool
+) -> Source:
+    """`given` is the option --members. Raises NoBackup, OSError, or ends the process."""
+    from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
+
+    if not bbolt.begins_like_one(file):
+        source = BackupSource(file)
+        if keep_leases:
+            say.fail(
+                f"{file.name} is a backup of raftd, and --keep-leases is only for snapshots of"
+                " etcd; leave it out",
+                ExitStatus.USAGE,
+            )
+        return source
+    if given is None and (config is None or config.own_keys or config.join):
+        say.fail(
+            f"{file.name} is a snapshot of etcd, so name the members of the new cluster with"
+            " --members NAME=ADDRESS,...",
+            ExitStatus.USAGE,
+        )
+    from raftd.offline.etcd.importing import EtcdSource  # noqa: PLC0415 - it loads protobuf
+
+    return EtcdSource(file, config.members if config else {}, keep_leases=keep_leases)
+
+
+class BackupSource:
+    """A backup of raftd."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self.about = backup.read(file)
+
+    def write_state(self, first_index: int, path: Path) -> None:
+        self.copy_state(path, "restoring")
+        database.begin_at(path, first_index, leases.begin_anew)
+
+    def copy_state(self, path: Path, activity: str) -> None:
+        """Copy the state to the new file `path`, checked and in today's format."""
+        source, about = self._file, self.about
+        progress = offline.Progress(activity, about.size)
+        handle = REAL_FILES.create(path)
+        try:
+            done = 0
+            for piece in backup.pieces(source, about):
+                with naming(path):
+                    REAL_FILES.write_all(handle, piece, done)
+                done += len(piece)
+                progress(done)
+        finally:
+            REAL_FILES.close(handle)
+        try:
+            index = copies.verify(path, KeyValueTables(), Path(source.name))
+        except Damaged as error:
+            raise NoBackup(f"{source.name}: its state cannot be used: {error}") from error
+        if index != about.last_included_index:
+            raise NoBackup(
+                f"{source.name}: it has the state up to entry {index},"
+                f" not {about.last_included_index}"
+            )
+        copies.convert(path, KeyValueTables())
+
+    def report(self, target: Path) -> None:
+        click.echo(f"Restored all entries up to {self.about.last_included_index} to {target}.")
