@@ -19,6 +19,7 @@ from raftd import __version__
 _COMMANDS = {
     "status": "raftctl.commands.status:status",
     "members": "raftctl.commands.members:members",
+    "clients": "raftctl.commands.clients:clients",
     "leader": "raftctl.commands.leader:leader",
     "drain": "raftctl.commands.drain:drain",
     "undrain": "raftctl.commands.drain:undrain",

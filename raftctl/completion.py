@@ -29,6 +29,13 @@ def complete_members(
     return _completed(ctx, start, _members)
 
 
+def complete_clients(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """The clients of the etcd port."""
+    return _completed(ctx, start, _clients)
+
+
 def complete_keys(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
@@ -102,6 +109,11 @@ def _can_offer(word: str, start: str) -> bool:
 def _members(session: Session, _start: str) -> list[str]:
     answer = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})
     return [member["name"] for member in answer["status"]["members"]]
+
+
+def _clients(session: Session, _start: str) -> list[str]:
+    answer = session.call(f"{NODE}.ListClients", {"stale": True, "timeout_ms": session.timeout_ms})
+    return [client["name"] for client in answer["clients"]]
 
 
 def _keys(session: Session, start: str) -> list[str]:

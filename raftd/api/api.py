@@ -7,8 +7,10 @@ with an exception of raftd.errors, which has a code. A listener has its own `Bud
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from random import SystemRandom
 
+from raftd.api.clients import Clients
 from raftd.api.cluster import Cluster
 from raftd.api.endpoints import Endpoints
 from raftd.api.intervals import Intervals
@@ -33,6 +35,7 @@ class Api:
         reload: Callable[[], None],
         files: SessionFiles | None = None,
         urls: Sequence[str] = (),
+        peers_ca: Path | None = None,
     ) -> None:
         self.store = Store(node)
         self.watches = Watches(node)
@@ -41,6 +44,7 @@ class Api:
         self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
         self.endpoints = Endpoints(node, self.store, urls)
+        self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
         self.members = Members(node)
         self.keys = Keys(node)

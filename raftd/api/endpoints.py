@@ -66,6 +66,11 @@ class Endpoints:
         return " ".join([f"{self.id:x}", *self._urls]).encode() if self._urls else None
 
     @property
+    def address(self) -> str:
+        """This node's address for its peers, or ""."""
+        return self._node.core.state.configuration.addresses.get(self._node.name, "")
+
+    @property
     def term(self) -> int:
         return self._node.core.state.current_term
 

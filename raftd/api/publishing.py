@@ -33,10 +33,10 @@ async def publish_node(
     while True:
         drained = node.core.disk.standing.drained
         try:
-            await _set(store, DRAINED + name, b"" if drained else None, stale=is_routine)
-            await _set(store, MEMBERS + name, urls, stale=True)
+            await set_key(store, DRAINED + name, b"" if drained else None, stale=is_routine)
+            await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await store.range(JOBS, limit=1, caller=DAEMON, timeout=TIMEOUT)).items:
-                await _set(store, BOOTS + name, boot, stale=False)
+                await set_key(store, BOOTS + name, boot, stale=False)
         except CallFailed:
             await trio.sleep(RETRY_INTERVAL)
             continue
@@ -47,7 +47,7 @@ async def publish_node(
         is_routine = pause.cancelled_caught
 
 
-async def _set(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
+async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
     """Write only if that changes something. None deletes the key."""
     item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
     if value is None and item is not None:

@@ -18,7 +18,7 @@ import secrets
 import shutil
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from raftd.config import credentials, openssl
@@ -52,18 +52,27 @@ subjectKeyIdentifier = hash
 basicConstraints = critical, CA:FALSE
 keyUsage = critical, digitalSignature
 extendedKeyUsage = serverAuth, clientAuth
-subjectAltName = {kind}:{name}
+subjectAltName = {hosts}
+subjectKeyIdentifier = hash
+authorityKeyIdentifier = keyid
+[server]
+basicConstraints = critical, CA:FALSE
+keyUsage = critical, digitalSignature
+extendedKeyUsage = serverAuth
+subjectAltName = {hosts}
 subjectKeyIdentifier = hash
 authorityKeyIdentifier = keyid
 """
+_ALWAYS = "19700101000000Z", "99991231235959Z"
 
 
 class NotIssued(CredentialsError):
     """The authority has made no certificate for this name."""
 
 
-def create(place: Path) -> None:
-    _make(place, NAME, "authority", AUTHORITY_DAYS, "-selfsign", "-keyfile", "key")
+def create(place: Path, days: int | None = AUTHORITY_DAYS) -> None:
+    """Without `days` it is always valid, even if the clock is wrong now."""
+    _make(place, NAME, "authority", days, "-selfsign", "-keyfile", "key")
 
 
 def issue(place: Path, name: str, days: int) -> None:
@@ -71,17 +80,25 @@ def issue(place: Path, name: str, days: int) -> None:
     _make(place, name, "node", days, *_signer(place))
 
 
+def issue_for_server(place: Path, name: str, hosts: Sequence[str], days: int) -> None:
+    """The same for a server at these valid host names and IP addresses."""
+    _make(place, name, "server", days, *_signer(place), hosts=hosts)
+
+
 def _signer(place: Path) -> tuple[str, ...]:
     return "-cert", str(place / "ca.pem"), "-keyfile", str(place / "ca.key")
 
 
-def _make(place: Path, name: str, kind: str, days: int, *signer: str) -> None:
+def _make(
+    place: Path, name: str, kind: str, days: int | None, *signer: str, hosts: Sequence[str] = ()
+) -> None:
     """Write `place`/`name`.pem and .key. The key of a node belongs to the user of the package's
     nodes, if there is one."""
-    times = ("-startdate", _time(-BACKDATED_S), "-enddate", _time(days * 86_400))
+    start, end = _ALWAYS if days is None else (_time(-BACKDATED_S), _time(days * 86_400))
+    times = ("-startdate", start, "-enddate", end)
     # nng applies a list of revoked certificates to all authorities with the same name.
     subject = name if name != NAME else f"{name}-{secrets.token_hex(8)}"
-    with _scratch(place, subject) as scratch:
+    with _scratch(place, subject, hosts) as scratch:
         wanted = "req -new -config form"
         openssl.run(
             *wanted.split(),
@@ -98,7 +115,7 @@ def _make(place: Path, name: str, kind: str, days: int, *signer: str) -> None:
         )
         for file, mode in (("pem", 0o644), ("key", 0o600)):
             (scratch / file).chmod(mode)
-        if name != NAME and os.geteuid() == 0:
+        if kind == "node" and os.geteuid() == 0:
             with contextlib.suppress(KeyError):  # no package here
                 os.chown(scratch / "key", pwd.getpwnam(credentials.SERVICE_USER).pw_uid, 0)
                 (scratch / "key").chmod(0o400)
@@ -137,11 +154,12 @@ def revoke(place: Path, names: tuple[str, ...]) -> None:
 
 
 @contextlib.contextmanager
-def _scratch(place: Path, name: str) -> Iterator[Path]:
+def _scratch(place: Path, name: str, hosts: Sequence[str] = ()) -> Iterator[Path]:
     """A directory for openssl, with its configuration for `name` and a copy of its database."""
     with tempfile.TemporaryDirectory(dir=place, prefix=".new-") as directory:
         scratch = Path(directory)
-        form = _FORM.format(name=name, kind="IP" if _is_ip(name) else "DNS")
+        names = (f"{'IP' if _is_ip(each) else 'DNS'}:{each}" for each in hosts or [name])
+        form = _FORM.format(name=name, hosts=",".join(names))
         (scratch / "form").write_text(form)
         (scratch / "issued").touch()
         with contextlib.suppress(FileNotFoundError):

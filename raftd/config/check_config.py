@@ -34,9 +34,9 @@ def check_config(file: Path) -> None:
             say.fail(str(error), ExitStatus.CONFIGURATION)
         if own.warning is not None:
             say.warning(own.warning)
-    if config.etcd.tls is not None:
+    if config.etcd.is_encrypted:
         try:
-            port_tls.load(config.etcd.tls)
+            port_tls.read(config.etcd, config.peers_ca)
         except CredentialsError as error:
             say.fail(str(error), ExitStatus.CONFIGURATION)
     width = max(len(key) for key, _ in _rows(config))

@@ -91,6 +91,10 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     """settings that are allowed but probably not intended, in the form of ConfigError.problems"""
 
+    @property
+    def peers_ca(self) -> Path | None:
+        return None if self.tls is None or self.own_keys else self.tls.ca_file
+
 
 def load(path: Path) -> Config:
     """Read and check the file at `path`. Raises ConfigError."""

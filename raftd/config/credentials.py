@@ -179,14 +179,18 @@ def context_of(protocol: int, files: TlsFiles) -> ssl.SSLContext:
         context.load_verify_locations(files.ca_file)
     except ssl.SSLError as error:
         raise CredentialsError(f"{files.ca_file}: has no certificate in PEM format") from error
+    load_pair(context, files.cert_file, files.key_file)
+    return context
+
+
+def load_pair(context: ssl.SSLContext, cert_file: Path, key_file: Path) -> None:
     try:
-        context.load_cert_chain(files.cert_file, files.key_file, password=lambda: "")
+        context.load_cert_chain(cert_file, key_file, password=lambda: "")
     except ssl.SSLError as error:
         raise CredentialsError(
-            f"{files.key_file}: is not the key of {files.cert_file}, has a password, or is not PEM"
+            f"{key_file}: is not the key of {cert_file}, has a password, or is not PEM"
             f" ({error.reason})"
         ) from error
-    return context
 
 
 def _refuse_revoked(context: ssl.SSLContext, file: Path) -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 import msgspec
 
 from raftd.config import settings
-from raftd.config.credentials import TlsFiles
 from raftd.config.urls import Url, urls
 
 CHECKS: dict[str, settings.Check] = {
@@ -36,12 +35,6 @@ class Etcd(msgspec.Struct, frozen=True):
         return any(url.is_encrypted for url in self.listen)
 
     @property
-    def tls(self) -> TlsFiles | None:
-        if self.is_encrypted and self.ca_file and self.cert_file and self.key_file:
-            return TlsFiles(self.ca_file, self.cert_file, self.key_file)
-        return None
-
-    @property
     def advertised(self) -> list[str]:
         return [*map(str, self.advertise or self.listen)] if self.listen else []
 
@@ -52,9 +45,9 @@ class Etcd(msgspec.Struct, frozen=True):
                 who = "every user of this host" if url.is_loopback else "anyone who reaches it"
                 remedy = "write https://, or allow_plaintext = true in [etcd]"
                 yield "listen", f"at {url}, {who} can read and change all keys; {remedy}"
-        for key in settings.TLS:
-            if self.is_encrypted and getattr(self, key) is None:
-                yield key, "is needed for https://; give the path of a PEM file"
+        for key, other in (("cert_file", "key_file"), ("key_file", "cert_file")):
+            if getattr(self, other) and not getattr(self, key):
+                yield key, f"is needed with {other}; without both, the node makes a certificate"
 
     def rows(self) -> Iterator[tuple[str, object]]:
         """For `raftd check-config`."""

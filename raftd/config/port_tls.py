@@ -1,27 +1,64 @@
-"""`load`: TLS for a port whose clients have certificates from the administrator's own authority."""
+"""`read`: the certificate files that the administrator has given for the etcd port."""
 
 from __future__ import annotations
 
 import ssl
+from collections.abc import Iterable
+from pathlib import Path
 
-from raftd.config import credentials
-from raftd.config.credentials import TlsFiles
+from raftd.config import credentials, revocation, x509
+from raftd.config.credentials import Credentials, CredentialsError
+from raftd.config.etcd import Etcd
 
 _REMEDY = "check the path in the configuration"
 
 
-def load(files: TlsFiles) -> tuple[ssl.SSLContext, str]:
-    """The server's context, and the text of `ca_file`. That may contain revocation lists.
+def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
+    """The text of a file that is not set is empty. `ca_file` may contain revocation lists.
 
     Raises CredentialsError."""
-    paths = files.ca_file, files.cert_file, files.key_file
-    trusted, *_ = [credentials.read_pem(path, _REMEDY) for path in paths]
-    credentials.demand_private(files.key_file)
-    context = credentials.context_of(ssl.PROTOCOL_TLS_SERVER, files)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-    context.num_tickets = 0  # a resumed session would show no certificate
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate is enough, as in etcd
-    if context.cert_store_stats()["crl"]:
-        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-    return context, trusted
+    trusted = certificate = key = ""
+    if settings.is_encrypted and settings.ca_file:
+        trusted = _read_authorities(settings.ca_file, peers_ca)
+    if settings.is_encrypted and settings.cert_file and settings.key_file:
+        files = settings.cert_file, settings.key_file
+        certificate, key = (credentials.read_pem(path, _REMEDY) for path in files)
+        credentials.demand_private(settings.key_file)
+        credentials.load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), *files)
+    return Credentials(trusted, certificate, key, settings.cert_file or Path(), revoked=trusted)
+
+
+def _read_authorities(file: Path, peers_ca: Path | None) -> str:
+    text = credentials.read_pem(file, _REMEDY)
+    try:
+        found = x509.blocks(text, "CERTIFICATE")
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=b"".join(found))
+        revocation.read(text)
+        is_shared = is_of_peers(found, peers_ca)
+    except (ssl.SSLError, ValueError, CredentialsError) as error:
+        raise CredentialsError(
+            f"{file}: has no certificate in PEM format, or is damaged"
+        ) from error
+    if is_shared:
+        raise CredentialsError(
+            f"{file}: clients must not have the CA of the members ({peers_ca}), nor one in its"
+            " chain; use another CA, or remove ca_file from [etcd] and use `raftctl clients key`"
+        )
+    return text
+
+
+def is_of_peers(certificates: Iterable[bytes], peers_ca: Path | None) -> bool:
+    """Whether one has the key of a CA in `peers_ca`, was issued by it, or has issued it. Raises
+    ValueError for a damaged certificate."""
+    try:
+        text = credentials.read_pem(peers_ca) if peers_ca else ""
+    except CredentialsError:  # members that have their own keys by now do not need the file
+        return False
+    peers = [x509.certificate(each) for each in x509.blocks(text, "CERTIFICATE")]
+    return any(
+        own.key == other.key
+        or own.subject != own.issuer == other.subject
+        or other.subject != other.issuer == own.subject
+        for own in map(x509.certificate, certificates)
+        for other in peers
+    )

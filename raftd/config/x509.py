@@ -23,6 +23,7 @@ class Certificate(msgspec.Struct, frozen=True):
     serial: bytes
     issuer: bytes
     subject: bytes
+    key: bytes
 
 
 class RevocationList(msgspec.Struct, frozen=True):
@@ -47,8 +48,9 @@ def blocks(pem: str, label: str) -> list[bytes]:
 
 
 def certificate(der: bytes) -> Certificate:
-    serial, _, issuer, _, subject, *_ = (value for tag, value in _signed(der) if tag != _VERSION)
-    return Certificate(serial, issuer, subject)
+    fields = (value for tag, value in _signed(der) if tag != _VERSION)
+    serial, _, issuer, _, subject, key, *_ = fields
+    return Certificate(serial, issuer, subject, key)
 
 
 def revocation_list(der: bytes) -> RevocationList:

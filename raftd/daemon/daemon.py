@@ -205,6 +205,7 @@ async def _serve(
         reload=reload.now,
         files=SessionFiles(config.data_dir / "sessions"),
         urls=config.etcd.advertised,
+        peers_ca=config.peers_ca,
     )
     api.leases.resume_locked()
     socket = partial(
@@ -216,11 +217,11 @@ async def _serve(
         limits=Limits.for_entries(config.limits.entry_bytes, config.limits.connections),
     )
     async with trio.open_nursery() as nursery:
-        await nursery.start(socket)
         if (make_port := etcd_port.load(config)) is not None:
-            port = make_port(scheduler, api, config.etcd)
-            reload.ports.append(port.reload)
+            port = make_port(scheduler, api, config.etcd, config.data_dir)
+            reload.ports.append(port.admission.reload)
             await nursery.start(port.serve)
+        await nursery.start(socket)
         nursery.start_soon(
             publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
         )

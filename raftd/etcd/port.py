@@ -5,22 +5,20 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import lru_cache
+from pathlib import Path
 
 import trio
 
-from raftd.api.access import Caller
 from raftd.api.api import Api
 from raftd.api.limits import Limits
-from raftd.config import port_tls
 from raftd.config.etcd import Etcd
 from raftd.etcd import methods, status
+from raftd.etcd.admission import Admission
 from raftd.etcd.call import Call
 from raftd.etcd.gate import Gate
 from raftd.etcd.gateway import JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
-from raftd.http.connection import Client
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
@@ -39,7 +37,7 @@ _LEADERLESS_TIMEOUTS = 3
 
 
 class Port:
-    def __init__(self, scheduler: Scheduler, api: Api, settings: Etcd) -> None:
+    def __init__(self, scheduler: Scheduler, api: Api, settings: Etcd, data_dir: Path) -> None:
         """Raises CredentialsError."""
         self.scheduler = scheduler
         self.api = api
@@ -51,24 +49,14 @@ class Port:
         limits = Limits(settings.connections, in_flight=STREAMS, memory_bytes=MEMORY_BYTES)
         self.listener = Listener(scheduler, self._handle, limits, Http2)
         self._settings = settings
-        self._trusted = ""
+        self.admission = Admission(api, self.listener, settings, data_dir)
         self._lasting: set[Call] = set()
         self._header = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
-        self.reload()
-
-    def reload(self) -> None:
-        """Read the certificates again. If the authorities have changed, clients have to connect
-        again. Raises CredentialsError, and then changes nothing."""
-        if self._settings.tls is not None:
-            context, trusted = port_tls.load(self._settings.tls)
-            self.listener.use(context)
-            if trusted != self._trusted:
-                self._trusted = trusted
-                self.listener.disconnect(lambda client: client.is_encrypted)
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled. Raises CannotListen."""
+        """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
         async with trio.open_nursery() as nursery:
+            await self.admission.start(nursery)
             await nursery.start(self.listener.serve, self._settings.listen)
             log.info("serving etcd's API at %s", ", ".join(map(str, self._settings.listen)))
             task_status.started()
@@ -80,7 +68,7 @@ class Port:
                     call.end(status.STOPPED)
 
     def _handle(self, exchange: Exchange) -> None:
-        headers, caller = exchange.headers, caller_of(exchange.connection.client)
+        headers, caller = exchange.headers, self.admission.caller_of(exchange.connection.client)
         if b"origin" in headers:  # any page could write to a port on loopback
             exchange.refuse(403, "raftd takes no requests from web pages")
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
@@ -120,9 +108,3 @@ class Port:
                 for call in self._lasting:
                     if call.needs_leader:
                         call.end(status.NO_LEADER)
-
-
-@lru_cache(maxsize=256)
-def caller_of(client: Client) -> Caller:
-    name = client.name if client.is_encrypted else f"plaintext@{client.host}"
-    return Caller.remote(name, hash(client.host))

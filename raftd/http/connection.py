@@ -18,7 +18,6 @@ import msgspec
 import trio
 
 from raftd.http.exchange import EXCHANGE_BYTES, Exchange
-from raftd.http.tls import name_in
 from raftd.scheduler.turns import Owner
 
 if TYPE_CHECKING:
@@ -175,6 +174,7 @@ class Connection:
         assert isinstance(self._socket, ssl.SSLSocket)
         try:
             self._socket.do_handshake()
+            name = self._listener.tls.name_of(self._socket)
         except ssl.SSLWantReadError:
             pass
         except OSError as error:
@@ -183,7 +183,6 @@ class Connection:
         else:
             self._shakes_hands = False
             if certificate := self._socket.getpeercert(binary_form=True):
-                name = name_in(self._socket.getpeercert() or {})
                 self.client = msgspec.structs.replace(
                     self.client, name=name, certificate=certificate
                 )

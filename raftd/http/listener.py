@@ -21,6 +21,7 @@ import trio
 
 from raftd.api.budget import Budget
 from raftd.api.limits import Limits
+from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client, Connection, Session
 from raftd.http.exchange import Exchange
 from raftd.http.http1 import Http1
@@ -62,14 +63,18 @@ class Listener:
         self.handler = handler
         self.budget: Budget[Connection] = Budget(scheduler, limits)
         self._http2 = http2
-        self._context: ssl.SSLContext | None = None
+        self._tls: Callable[[], ClientTls] | None = None
         self._strangers: dict[Connection, None] = {}
         self._silent_until: dict[str, float] = {}
 
-    def use(self, context: ssl.SSLContext) -> None:
-        """TLS for new connections to https:// addresses."""
-        context.set_alpn_protocols(["h2", "http/1.1"] if self._http2 else ["http/1.1"])
-        self._context = context
+    def use(self, tls: Callable[[], ClientTls]) -> None:
+        """`tls` returns what holds now for new connections to https:// addresses."""
+        self._tls = tls
+
+    @property
+    def tls(self) -> ClientTls:
+        assert self._tls is not None
+        return self._tls()
 
     def disconnect(self, unwanted: Callable[[Client], bool]) -> None:
         for connection in [each for each in self.budget.connections if unwanted(each.client)]:
@@ -128,8 +133,9 @@ class Listener:
             ((most, _),) = Counter(each.owner for each in self._strangers).most_common(1)
             self._replace(next(each for each in self._strangers if each.owner == most))
         if client.is_encrypted:
-            assert self._context is not None
-            sock = self._context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
+            context = self.tls.context(ssl.PROTOCOL_TLS_SERVER)
+            context.set_alpn_protocols(["h2", "http/1.1"] if self._http2 else ["http/1.1"])
+            sock = context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
         connection = Connection(self, sock, client)
         self._strangers[connection] = None
         self.budget.add(connection)
@@ -160,7 +166,7 @@ class Listener:
     def refused(self, client: Client, error: OSError) -> None:
         """A handshake has failed. One that was only abandoned is probably a check of the port."""
         if isinstance(error, ssl.SSLError) and error.errno == ssl.SSL_ERROR_SSL:
-            reason = getattr(error, "verify_message", str(error.reason).lower().replace("_", " "))
+            reason = self.tls.reason_for(error)
             self._warn("the TLS handshake with the client at %s failed: %s", client.host, reason)
 
     def _warn(self, sentence: str, *arguments: object) -> None:

@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from raftd.api.client_list import MAX_NAME, UNNAMED
 from raftd.config import x509
-
-MAX_NAME = 64  # of a common name: RFC 5280, appendix A
-UNNAMED = "unnamed"
 
 
 def name_in(certificate: Mapping[str, Any]) -> str:

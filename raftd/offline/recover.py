@@ -17,6 +17,7 @@ from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.offline import founding, membership, offline, origin, replacing
+from raftd.offline.clients import say_clients
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
@@ -195,6 +196,7 @@ def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
         database.begin_at(path, first_index, leases.begin_anew)
+        say_clients(path)
         if keyring is not None:
             store.save(keyring)
 

@@ -11,6 +11,7 @@ from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
 from raftd.offline import offline
+from raftd.offline.clients import say_clients
 from raftd.state_machine import copies, database
 from raftd.state_machine.errors import Damaged
 from raftd.state_machine.kv import leases
@@ -67,6 +68,7 @@ class BackupSource:
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")
         database.begin_at(path, first_index, leases.begin_anew)
+        say_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:
         """Copy the state to the new file `path`, checked and in today's format."""

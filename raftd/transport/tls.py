@@ -108,14 +108,9 @@ class Tls:
     def identify(self, sock: ssl.SSLSocket, own: str) -> Session:
         """Who has made the handshake in which this node has shown `own`. Raises
         WrongCertificate."""
-        # SSLSocket has this method only from Python 3.13 on.
-        verified = sock._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # noqa: SLF001
-        if not verified:
-            raise WrongCertificate("it has shown none")
-        chain = tuple(ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in verified)
+        chain, details = verified_chain(sock)
         if (name := self.trust.listed.get(chain[0])) is not None:
             return Session(own, chain, Certified(name, chain[0]))
-        details = [each.get_info() for each in verified]
         names = x509.common_names(details[0])
         if len(names) != 1:
             raise WrongCertificate("it must have one common name, that of the member")
@@ -156,6 +151,16 @@ class Tls:
         if any(each.issuer in issuers and each.has_expired(now) for each in self._revoked):
             return "CRL has expired"
         return None
+
+
+def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[str, Any]]]:
+    """The other end's certificate and its signers, and their fields. Raises WrongCertificate."""
+    # SSLSocket has this method only from Python 3.13 on.
+    verified = sock._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # noqa: SLF001
+    if not verified:
+        raise WrongCertificate("it has shown none")
+    chain = tuple(ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in verified)
+    return chain, [each.get_info() for each in verified]
 
 
 def check_certificate(certificate: bytes) -> None:

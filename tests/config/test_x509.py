@@ -30,7 +30,7 @@ def test_a_list_names_certificates_by_issuer_and_serial_number(made):
     assert int.from_bytes(a.serial) == int(said.removeprefix(b"serial="), 16)
     assert revoked.contains(a)
     assert not revoked.contains(b)
-    assert not revoked.contains(x509.Certificate(a.serial, b"another", a.subject))
+    assert not revoked.contains(x509.Certificate(a.serial, b"another", a.subject, a.key))
     assert not revoked.has_expired(time.time() + 7299 * 86_400)
     assert revoked.has_expired(time.time() + 7301 * 86_400)
 

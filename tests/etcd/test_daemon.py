@@ -43,6 +43,9 @@ def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory
     with Cluster(1, etcd=authority.settings()) as cluster, ExitStack() as stack:
         (node,) = cluster.start()
 
+        for name in ("app", "old"):
+            assert "added" in raftctl(node, f"clients add {name} --all --timeout 60")
+
         def client(*files):
             return stack.enter_context(Json(url_of(node), authority.context(*files)))
 

@@ -99,7 +99,7 @@ async def served(directory):
         api = Api(host.node, reload=bool)
         api.leases._boot_clock = trio.current_time
         await api.endpoints.until_upgraded()
-        port = Port(scheduler, api, Etcd())
+        port = Port(scheduler, api, Etcd(), directory)
         scheduler.in_task(port.serve)
         async with Server(scheduler, listener=port.listener) as server:
             yield Served(cluster, host, port, server)

@@ -35,6 +35,7 @@ def test_grpc_json_and_tls(host, tmp_path):
     host.sh("cd /etc/raftd; chown raftd server.key; chmod 400 server.key")
     host.run("systemctl", "start", "raftd@node1")
     host.run("systemctl", "reload", "raftd@node1")
+    host.sh("raftctl clients add app --write a --timeout 60")
     arguments = map(str, [REPOSITORY, authority.file, *authority.issue("app")])
     assert host.in_network(sys.executable, "-c", CLIENT, *arguments).strip() == "MQ=="
     assert host.sh("raftctl kv get a").strip() == "2"

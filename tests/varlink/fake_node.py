@@ -65,6 +65,10 @@ SNAPSHOT = SnapshotInfo(
 )
 
 
+async def _no_endpoints(**_):
+    return []
+
+
 class FakeState:
     info = SNAPSHOT
 
@@ -76,6 +80,7 @@ class FakeState:
 def handlers_of(node: FakeNode | Node, reload: Callable[[], None] = lambda: None) -> Handlers:
     """Return the handlers of a real or a fake node."""
     api = Api(cast("Node", node), reload=reload)
+    api.endpoints.members = _no_endpoints
     if not isinstance(node, Node):
         api.leases = cast("Leases", node.leases)
     return Handlers(api)

@@ -6,7 +6,7 @@ from raftd import __version__
 from raftd.api.limits import DEFAULT_TIMEOUT_MS, STATUS_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
 from raftd.varlink.handlers.call import Call, Reply, invalid
-from raftd.varlink.handlers.keys import MembersWithKeys
+from raftd.varlink.handlers.clients import MembersAndClients
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
 from raftd.varlink.protocol import NODE as INTERFACE
 
@@ -16,7 +16,7 @@ MAX_COUNT = 10_000
 PAGE = 1000
 
 
-class NodeCalls(MembersWithKeys):
+class NodeCalls(MembersAndClients):
     async def get_status(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
         return {"status": await self._cluster.status(caller=call.caller, timeout=timeout)}

@@ -1,0 +1,70 @@
+"""`raftctl clients key`: makes a client's key in the way that members make theirs."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import ExitStack
+
+import click
+
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+
+
+@click.command(cls=Command, examples="raftctl clients key patroni")
+@click.argument("name")
+@pass_session
+def key(session: Session, /, name: str) -> None:
+    """Make NAME.key and NAME.pem in this directory.
+
+    Run this as the client's user on its host: it needs no node, and the key need not leave. Give
+    NAME.pem, a self-signed certificate for 100 years, to `raftctl clients add`.
+    """
+    import hashlib  # noqa: PLC0415 - these would slow the help and the other commands
+    import ssl  # noqa: PLC0415
+
+    from raftd.config import credentials, openssl  # noqa: PLC0415
+
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", name):
+        raise click.UsageError(
+            "NAME has 1 to 64 letters, digits and . _ @ -, and begins with a letter or digit."
+        )
+    try:
+        certificate, secret = openssl.self_signed(name)
+    except credentials.CredentialsError as error:
+        raise Failure(str(error)) from None
+    key_file, cert_file = f"{name}.key", f"{name}.pem"
+    _create((key_file, 0o600, secret), (cert_file, 0o644, ssl.DER_cert_to_PEM_cert(certificate)))
+    fingerprint = hashlib.sha256(certificate).hexdigest()
+    if session.json:
+        files = {"key_file": key_file, "cert_file": cert_file}
+        session.printer.json({"name": name, **files, "fingerprint": fingerprint})
+    else:
+        session.printer.lines(
+            [
+                f"made {key_file} and {cert_file} ({fingerprint[:16]}); now, as root on a member:",
+                f"  raftctl clients add {name} {cert_file} --write PREFIX",
+            ]
+        )
+
+
+def _create(*files: tuple[str, int, str]) -> None:
+    """All or none. Raises Failure."""
+    with ExitStack() as undo:
+        for path, mode, text in files:
+            try:
+                handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+                undo.callback(os.unlink, path)
+                with os.fdopen(handle, "w") as file:
+                    file.write(text)
+                    file.flush()
+                    os.fsync(handle)
+            except FileExistsError:
+                sentence = f"{path} exists: move it away, or choose another name"
+                raise Failure(sentence, ExitCode.REFUSED) from None
+            except OSError as error:
+                raise Failure(f"cannot write {path}: {error.strerror}") from None
+        undo.pop_all()

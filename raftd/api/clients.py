@@ -1,0 +1,211 @@
+"""Changes, reads and follows the list of remote clients (client_list.py): `Clients`."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import trio
+
+from raftd.api.access import DAEMON, PREFIX, Action, Caller, check
+from raftd.api.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
+from raftd.api.endpoints import Endpoints
+from raftd.api.publishing import LOOK_INTERVAL, TIMEOUT, set_key
+from raftd.api.store import Store
+from raftd.config import port_tls, x509
+from raftd.errors import CallFailed, Invalid, Refused
+from raftd.node.node import Node
+from raftd.state_machine.kv.commands import Compare, Put, Txn
+
+MAX_CLIENT_BYTES = 32 << 10
+PAUSE = 0.05
+"""Seconds between looks at the list while entries are applied. A watch would slow each write."""
+_CLIENTS_PER_PAUSE = 100
+_RETRY_INTERVAL = 0.2
+_PATIENCE = 2.0
+"""Seconds for which `authorities` waits for nodes that may just have started."""
+
+
+class Clients:
+    """Calls with a `caller` raise CallFailed. `peers_ca` is the file of the members' CA."""
+
+    def __init__(
+        self, node: Node, store: Store, endpoints: Endpoints, peers_ca: Path | None = None
+    ) -> None:
+        self._node = node
+        self._store = store
+        self._endpoints = endpoints
+        self.peers_ca = peers_ca
+
+    async def add(
+        self, name: str, client: Client, *, caller: Caller, timeout: float
+    ) -> tuple[Client, bool, list[str]]:
+        """Replace the rights of `name`, and its certificates if `client` has any. Returns what is
+        stored, whether the name was listed before, and warnings."""
+        check(caller, Action.ADMINISTER)
+        _validate(name, client)
+        deadline, key = trio.current_time() + timeout, CLIENTS + name.encode()
+        rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
+        others = clients_in(rows.items())
+        before = others.pop(name, Client())
+        if client.certificates:
+            self._refuse_taken(client, others)
+        else:
+            client = msgspec.structs.replace(client, certificates=before.certificates)
+        warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
+        same = (Compare(key, "value", "=", rows[key]),) if key in rows else ()
+        txn = Txn(same or (Compare(key, "version", "=", 0),), (Put(key, client.encode()),))
+        left = max(0.0, deadline - trio.current_time())
+        if (await self._store.txn(txn, caller=caller, timeout=left)).failed:
+            raise Refused(f'somebody else has just changed the client "{name}"; try again')
+        await _let_ports_look(deadline)
+        return client, key in rows, warnings
+
+    def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
+        remedy = "make another with `raftctl clients key`"
+        members = self._node.core.state.configuration.keys
+        owners = {each: name for name, keys in members.items() for each in keys.certificates}
+        owners |= {each: name for name, other in others.items() for each in other.certificates}
+        for each in client.certificates:
+            if each in owners:
+                raise Refused(f'this is the certificate of "{owners[each]}"; {remedy}')
+        if port_tls.is_of_peers(client.certificates, self.peers_ca):
+            raise Refused(f"this certificate is from the members' CA; {remedy}")
+
+    async def remove(self, name: str, *, caller: Caller, timeout: float) -> bool:
+        """Returns whether it was listed."""
+        check(caller, Action.ADMINISTER)
+        deadline = trio.current_time() + timeout
+        done = await self._store.delete(CLIENTS + name.encode(), caller=caller, timeout=timeout)
+        await _let_ports_look(deadline)
+        return done.existed
+
+    async def listed(self, *, stale: bool, caller: Caller, timeout: float) -> dict[str, Client]:
+        check(caller, Action.INSPECT)
+        return clients_in((await self._rows(CLIENTS, stale=stale, timeout=timeout)).items())
+
+    async def authorities(self, *, caller: Caller, timeout: float) -> dict[str, str]:
+        """For each member, what signs the certificate of its port (PEM), or "" if it has none."""
+        check(caller, Action.INSPECT)
+        until = trio.current_time() + min(_PATIENCE, timeout / 2)
+        ports = await self._ports(stale=False, timeout=timeout)
+        with trio.move_on_at(until):
+            while None in ports.values():
+                await trio.sleep(_RETRY_INTERVAL)
+                ports = await self._ports(stale=True, timeout=timeout)
+        return {name: port.authority if port else "" for name, port in ports.items()}
+
+    async def _ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
+        stored = {}
+        for value in (await self._rows(PORTS, stale=stale, timeout=timeout)).values():
+            with suppress(ValueError, RecursionError):
+                port = msgspec.json.decode(value, type=Port)
+                stored[port.member] = port
+        members = await self._endpoints.members(caller=DAEMON, timeout=timeout)
+        return {each.name: stored.get(each.id) if each.urls else None for each in members}
+
+    async def _rows(self, prefix: bytes, *, stale: bool, timeout: float) -> dict[bytes, bytes]:
+        rows: dict[bytes, bytes] = {}
+        while True:
+            page = await self._store.range(
+                prefix, after=max(rows, default=None), stale=stale, caller=DAEMON, timeout=timeout
+            )
+            rows |= {item.key: item.value for item in page.items}
+            if not page.more:
+                return rows
+
+    # ---- for this node's port
+
+    async def follow(
+        self,
+        tell: Callable[[dict[str, Client], bool], None],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Until cancelled, `tell` the list that this node has applied, and whether the node has
+        caught up since its start. This needs no quorum."""
+        caught_up, told = trio.Event(), None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._catch_up, caught_up)
+            while True:
+                seen, is_current = self._node.applied_index, caught_up.is_set()
+                try:
+                    rows = await self._rows(CLIENTS, stale=True, timeout=TIMEOUT)
+                except CallFailed:
+                    rows, is_current = told[0] if told else {}, False
+                if (rows, is_current) != told:
+                    tell(clients_in(rows.items()), is_current)
+                if told is None:
+                    task_status.started()
+                told = rows, is_current
+                await trio.sleep(PAUSE * max(1, len(rows) / _CLIENTS_PER_PAUSE))
+                while is_current and self._node.applied_index == seen:
+                    await self._node.core.progressed.park()
+
+    async def _catch_up(self, done: trio.Event) -> None:
+        while not done.is_set():
+            try:
+                await self._endpoints.probe(stale=False, caller=DAEMON, timeout=TIMEOUT)
+                done.set()
+            except CallFailed:
+                await trio.sleep(_RETRY_INTERVAL)
+
+    async def publish(self, port: Port) -> None:
+        """Keep this node's key up to date, until cancelled."""
+        key, is_routine = PORTS + self._node.name.encode(), False
+        while True:
+            with suppress(CallFailed):
+                await set_key(self._store, key, msgspec.json.encode(port), stale=is_routine)
+                is_routine = True
+            await trio.sleep(LOOK_INTERVAL if is_routine else _RETRY_INTERVAL)
+
+
+async def _let_ports_look(deadline: float) -> None:
+    """So a script's next command finds the change in force, on each node that keeps up."""
+    await trio.sleep_until(min(deadline, trio.current_time() + 3 * PAUSE))
+
+
+def certificates_in(pem: str) -> tuple[bytes, ...]:
+    """Those of clients, without the authorities of their chains. Raises Invalid."""
+    if len(pem) > MAX_CLIENT_BYTES:
+        raise Invalid(f"a client's certificates have at most {MAX_CLIENT_BYTES} bytes")
+    try:
+        found = {each: x509.certificate(each) for each in x509.blocks(pem, "CERTIFICATE")}
+        issuers = {each.issuer for each in found.values() if each.issuer != each.subject}
+        own = tuple(der for der, each in found.items() if each.subject not in issuers)
+        for der in own or (b"",):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=der)
+    except (ssl.SSLError, ValueError):
+        raise Invalid("the certificate is not valid; make one with `raftctl clients key`") from None
+    return own
+
+
+def _validate(name: str, client: Client) -> None:
+    if not is_name(name):
+        raise Invalid(
+            f'a client\'s name has 1 to {MAX_NAME} printable characters, and is not "unnamed",'
+            ' "(imported)" or "plaintext@..."'
+        )
+    if client.all == bool(client.read or client.write):
+        raise Invalid("a client needs either prefixes to read or write, or all rights")
+    if any(each.startswith(PREFIX) for each in (*client.read, *client.write)):
+        raise Invalid(f'keys that begin with "{PREFIX.decode()}" are not for remote clients')
+    if len(client.encode()) > MAX_CLIENT_BYTES:
+        raise Invalid(f"a client's certificates and prefixes have at most {MAX_CLIENT_BYTES} bytes")
+
+
+def _warnings(name: str, client: Client, ports: dict[str, Port | None]) -> Iterator[str]:
+    for member, port in ports.items():
+        if port is not None and port.plaintext:
+            yield (
+                f"{member} serves plaintext at {', '.join(port.plaintext)}: whoever reaches that"
+                " has all rights without a certificate; remove it from listen in [etcd]"
+            )
+    if not client.certificates and not any(port and port.has_ca_file for port in ports.values()):
+        yield (
+            f'"{name}" cannot connect yet: give its certificate file, or set ca_file in [etcd] to'
+            " your own CA"
+        )

@@ -1,0 +1,120 @@
+"""`OwnCertificate`: a server certificate that the node makes and renews itself, without a quorum.
+
+Its authority signs nothing else and never expires. That is in the data directory, as the document
+`port-authority` (raftd.storage.document). The server's key is new at each start.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import shutil
+import socket
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from raftd.config import authority
+from raftd.config.credentials import CredentialsError
+from raftd.storage import document
+from raftd.storage.errors import DirectoryDamaged, StorageError, storage_errors
+from raftd.storage.files import REAL_FILES
+from raftd.wire import address
+from raftd.wire.address import Address, AddressError
+
+FILE = "port-authority"
+FAILURES = CredentialsError, StorageError
+VALID_DAYS, RENEWED_DAYS = 90, 60
+_MAX_ADDRESSES = 100
+_MAX_ROUTES_BYTES = 1 << 20
+
+
+class _Authority(msgspec.Struct, frozen=True):
+    member: int
+    certificate: str
+    key: str
+
+
+class OwnCertificate:
+    """All calls block, and raise FAILURES. Texts are in PEM form.
+
+    `member` is the node's id. It changes with a restore or recovery, and so does the authority."""
+
+    def __init__(self, directory: Path, member: int) -> None:
+        self._path = directory / FILE
+        self._authority = self._load(member)
+        self.authority = self._authority.certificate
+        self.pair = "", ""
+        """The certificate and its key, after the first `renew`."""
+        self._hosts: set[str] = set()
+        self._made = 0.0
+
+    def _load(self, member: int) -> _Authority:
+        try:
+            with storage_errors("read", self._path):
+                found = document.read(REAL_FILES, self._path, FILE, _Authority)
+        except DirectoryDamaged as error:
+            raise CredentialsError(
+                f"{self._path}: is damaged; delete it, start the node, and give the clients the"
+                " new output of `raftctl clients ca`"
+            ) from error
+        if found is None or found.member != member:
+            with self._scratch() as place:
+                authority.create(place, days=None)
+                found = _Authority(member, *_pair(place, authority.NAME))
+                document.write(REAL_FILES, self._path, FILE, found)
+        return found
+
+    def renew(self, hosts: set[str], now: float) -> bool:
+        """Make a new certificate if the last is old, lacks a host, or the clock was set back."""
+        age = now - self._made
+        if hosts <= self._hosts and -authority.BACKDATED_S / 2 < age < RENEWED_DAYS * 86_400:
+            return False
+        with self._scratch() as place:
+            (place / "ca.pem").write_text(self._authority.certificate)
+            (place / "ca.key").write_text(self._authority.key)
+            authority.issue_for_server(place, "raftd", sorted(hosts), VALID_DAYS)
+            self.pair = _pair(place, "raftd")
+        self._hosts, self._made = hosts, now
+        return True
+
+    @contextmanager
+    def _scratch(self) -> Iterator[Path]:
+        place = self._path.absolute().with_suffix(".new")
+        shutil.rmtree(place, ignore_errors=True)
+        try:
+            with storage_errors("write", place, full_passes=True):
+                place.mkdir(0o700)
+                yield place
+        finally:
+            shutil.rmtree(place, ignore_errors=True)
+
+
+def _pair(place: Path, name: str) -> tuple[str, str]:
+    return (place / f"{name}.pem").read_text(), (place / f"{name}.key").read_text()
+
+
+def hosts_for(urls: Iterable[Address], peer: str) -> set[str]:
+    """The names and IP addresses under which clients may reach these URLs. `peer` is the node's
+    address for the other members."""
+    known = [*urls]
+    for text in (peer, f"tcp://{socket.gethostname()}:1"):
+        with suppress(AddressError):
+            known.append(address.parse(text))
+    hosts = {each.host.rstrip(".") for each in known if each.host and not each.is_wildcard}
+    if any(each.is_wildcard for each in known):
+        hosts.update([*dict.fromkeys(_local_addresses())][:_MAX_ADDRESSES])
+    return hosts | {"localhost", "127.0.0.1", "::1"}
+
+
+def _local_addresses() -> Iterator[str]:
+    """The service's sandbox allows no netlink socket."""
+    with suppress(OSError), Path("/proc/self/net/fib_trie").open() as routes:
+        text = routes.read(_MAX_ROUTES_BYTES)
+        yield from re.findall(r"-- ([\d.]+)\n(?: +/.*\n)*? +/32 host LOCAL", text)
+    with suppress(OSError):
+        for line in Path("/proc/self/net/if_inet6").read_text().splitlines():
+            if not (found := ipaddress.IPv6Address(int(line[:32], 16))).is_link_local:
+                yield str(found)

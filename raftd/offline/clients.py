@@ -1,0 +1,42 @@
+"""`say_clients`: prints who may connect to a cluster that is made from older data."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from raftd.api.client_list import CLIENTS, Client, clients_in
+from raftd.state_machine import database
+from raftd.state_machine.errors import OSErrors
+from raftd.state_machine.kv import reading
+from raftd.state_machine.kv.commands import MAX_RANGE, Range
+from raftd.state_machine.kv.describe import show
+
+
+def say_clients(state: Path) -> None:
+    """Print the clients in this copy of a state, if there are any."""
+    rows: dict[bytes, bytes] = {}
+    with OSErrors(state), closing(database.connect(state)) as connection:
+        while items := reading.range_(
+            connection.cursor(), Range(CLIENTS, MAX_RANGE, max(rows, default=None)), 0
+        ).items:
+            rows |= {item.key: item.value for item in items}
+    clients = clients_in(rows.items())
+    if not clients:
+        return
+    width = max(map(len, clients))
+    lines = [
+        "These clients may connect, even if they were removed after the data was saved:",
+        *(f"  {name:{width}}  {_rights(client)}" for name, client in clients.items()),
+        "Remove unwanted ones with `raftctl clients remove NAME`. The others need the new",
+        "output of `raftctl clients ca`, unless [etcd] has a cert_file.",
+    ]
+    click.echo("\n".join(lines) + "\n")
+
+
+def _rights(client: Client) -> str:
+    rights = [f"write {show(each)}" for each in client.write]
+    rights += [f"read {show(each)}" for each in client.read]
+    return "all" if client.all else ", ".join(rights) or "none"

@@ -1,0 +1,65 @@
+"""The part of io.raftd.Node for the list of remote clients."""
+
+from __future__ import annotations
+
+import hashlib
+
+from raftd.api.api import Api
+from raftd.api.client_list import Client
+from raftd.api.clients import certificates_in
+from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
+from raftd.varlink.handlers.call import Call, Reply, from_base64
+from raftd.varlink.handlers.keys import MembersWithKeys
+
+
+class MembersAndClients(MembersWithKeys):
+    def __init__(self, api: Api) -> None:
+        super().__init__(api)
+        self._clients = api.clients
+
+    async def add_client(
+        self,
+        call: Call,
+        name: str,
+        certificates: str | None,
+        all: bool | None,  # noqa: A002 - the interface's name
+        read: list[str] | None,
+        write: list[str] | None,
+        timeout_ms: int | None,
+    ) -> Reply:
+        wanted = Client(
+            () if certificates is None else certificates_in(certificates),
+            all is True,
+            tuple(sorted({from_base64("read", each) for each in read or ()})),
+            tuple(sorted({from_base64("write", each) for each in write or ()})),
+        )
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        client, existed, warnings = await self._clients.add(
+            name, wanted, caller=call.caller, timeout=timeout
+        )
+        return {"client": _as_reply(name, client), "existed": existed, "warnings": warnings}
+
+    async def remove_client(self, call: Call, name: str, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        return {"existed": await self._clients.remove(name, caller=call.caller, timeout=timeout)}
+
+    async def list_clients(self, call: Call, stale: bool | None, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        found = await self._clients.listed(stale=stale is True, caller=call.caller, timeout=timeout)
+        return {"clients": [_as_reply(*each) for each in found.items()]}
+
+    async def list_authorities(self, call: Call, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        found = await self._clients.authorities(caller=call.caller, timeout=timeout)
+        rows = [{"member": name, "certificate": found[name] or None} for name in sorted(found)]
+        return {"authorities": rows}
+
+
+def _as_reply(name: str, client: Client) -> Reply:
+    return {
+        "name": name,
+        "fingerprints": [hashlib.sha256(each).hexdigest() for each in client.certificates],
+        "all": client.all,
+        "read": client.read,
+        "write": client.write,
+    }
