@@ -48,7 +48,7 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         TemporaryDirectory(prefix=".raftd-export-", dir=file.parent) as scratch,
     ):
         state, part = Path(scratch, "state"), Path(scratch, "snapshot")
-        BackupSource(opened).copy_state(state, "checking")
+        BackupSource(opened).copy_state(state, "reading ")
         part.touch(0o600)
         with naming(file), part.open("r+b") as written:
             counts = exporting.export(state, written)
@@ -56,6 +56,8 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         part.rename(file)
         sync(file.parent)
     offline.rows([(name.title(), str(count)) for name, count in counts.items()])
-    command = shlex.join(["etcdutl", "snapshot", "restore", str(file.absolute())])
+    command = shlex.join(
+        ["etcdutl", "snapshot", "restore", str(file.absolute()), "--data-dir", "DIR"]
+    )
     click.echo(f"\nOn each host of etcd, run this with its member's options:\n\n    {command}")
     return {"file": str(file), **counts}

@@ -4,6 +4,8 @@ import random
 
 import pytest
 
+from raftd.etcd.messages import pb
+from raftd.offline.etcd import snapshot
 from tests.clients import moving
 from tests.clients.programs import SUITES, real_etcd
 from tests.etcd.clients import Grpc, b64, revision_of, url_of, with_ports
@@ -102,3 +104,15 @@ def test_users_are_named_and_a_kept_lease_expires(tmp_path):
         with Grpc(url_of(cluster.start()["node1"])) as client:
             wait_until(lambda: "kvs" not in client.call("Range", key=b"leader"), "the lease ends")
             assert [each["key"] for each in client.call("Range", **ALL)["kvs"]] == [b64(b"plain")]
+
+
+def test_a_bumped_revision_counts_in_both_directions(tmp_path):
+    """etcdutl adds to the revision of the last change, and leaves an empty change there."""
+    with (tmp_path / "exported.db").open("w+b") as file:
+        only = pb.KeyValue(key=b"a", create_revision=2, mod_revision=2, version=1)
+        snapshot.write(file, 5000, [only], [])
+    moving.restore_etcd(file.name, tmp_path / "etcd", "--bump-revision=100", "--mark-compacted")
+    with real_etcd(tmp_path / "etcd") as url:
+        moving.etcdctl(url, "snapshot", "save", tmp_path / "etcd.db")
+    with Cluster(1) as cluster:
+        assert "1 key of etcd's revision 5100" in moving.restore(cluster, tmp_path / "etcd.db")

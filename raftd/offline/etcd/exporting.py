@@ -35,7 +35,7 @@ def export(state: Path, file: BinaryIO) -> dict[str, int]:
 
 
 def _keys(tables: sqlite3.Connection, count: int) -> Iterator[Message]:
-    progress = Progress("exporting", count)
+    progress = Progress("writing ", count)
     query = f"SELECT key, value, created, {REVISION}, version, lease {_NEWEST} ORDER BY id"
     for done, row in enumerate(tables.execute(query), 1):
         yield pb.KeyValue(**dict(zip(_FIELDS, row, strict=True)))

@@ -67,7 +67,7 @@ class Snapshot:
         progress = Progress(activity, self.size)
         for name, value in self._database.pairs(b"key", progress):
             revision, change = _revision(name), _decode(pb.KeyValue, value)
-            if len(name) > _REVISION.size:
+            if len(name) > _REVISION.size or not value:  # --bump-revision leaves an empty one
                 change = pb.KeyValue(key=change.key)
             elif not (
                 change.key
@@ -88,16 +88,23 @@ def write(
     """
     buckets: dict[bytes, Iterable[bbolt.Pair]] = dict.fromkeys(_OTHER_BUCKETS, ())
     buckets[b"meta"] = [(name, _REVISION.pack(revision, b"_", 0)) for name in _COMPACTIONS]
-    buckets[b"key"] = (
-        (_REVISION.pack(each.mod_revision, b"_", number), each.SerializeToString())
-        for number, each in enumerate(keys)
-    )
+    buckets[b"key"] = _changes(keys, revision)
     buckets[b"lease"] = (
         (id_.to_bytes(8, signed=True), pb.StoredLease(ID=id_, TTL=ttl).SerializeToString())
         for id_, ttl in leases
     )
     bbolt.write(file, buckets)
     file.write(_sha256(file, file.seek(0, os.SEEK_END)))
+
+
+def _changes(keys: Iterable[Message], revision: int) -> Iterator[bbolt.Pair]:
+    """etcdutl takes the last change for the store's revision, in `status` and --bump-revision. So
+    the last one deletes a key that no client has."""
+    number = 0
+    for number, each in enumerate(keys):
+        yield _REVISION.pack(each.mod_revision, b"_", number), each.SerializeToString()
+    last = pb.KeyValue(key=b"raftd/exported")
+    yield _REVISION.pack(revision, b"_", number + 1) + b"t", last.SerializeToString()
 
 
 def _sha256(file: BinaryIO, size: int) -> bytes:
