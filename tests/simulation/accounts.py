@@ -9,7 +9,6 @@ a watcher misses nothing   it gets each revision once, in order, with all its ch
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from random import Random
 from typing import TYPE_CHECKING
 
 import trio
@@ -21,8 +20,9 @@ from raftd.errors import Trimmed
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Range, Trim, Txn
 from raftd.state_machine.kv.queries import Item
 from raftd.state_machine.state_machine import Committed
+from tests.simulation.callers import Client
 from tests.simulation.ledger import NAME, SUM, Ledger
-from tests.simulation.locks import EXPECTED_ERRORS
+from tests.simulation.remote import Informer, Ranger, Remote
 from tests.simulation.violation import Violation
 
 if TYPE_CHECKING:
@@ -47,6 +47,9 @@ class Accounts:
         self.ledger = Ledger()
         self.watchers = [Watcher(world, self, number) for number in range(count)]
         self.clients = [*self.watchers, *(Teller(world, self, number) for number in range(count))]
+        self._remote = Remote(self.watches)
+        for number, kind in enumerate((Ranger, Ranger, Informer) if count else ()):
+            self.clients.append(kind(world, self._remote, number))
 
     def start(self, nursery: trio.Nursery) -> None:
         for client in self.clients:
@@ -55,7 +58,7 @@ class Accounts:
     def stop(self) -> None:
         """The watchers go on until they have seen everything."""
         for client in self.clients:
-            client.stopped = isinstance(client, Teller)
+            client.stopped = not isinstance(client, Watcher)
 
     def watches(self, process: Process) -> Watches:
         if process not in self._watches:
@@ -65,6 +68,7 @@ class Accounts:
     def applied(self, entries: Sequence[Committed], results: Sequence[bytes]) -> None:
         if self.clients:
             self.ledger.applied(entries, results)
+            self._remote.applied(entries, results)
 
     async def settle(self) -> None:
         """Nothing changes any more, and nothing is broken. Raises Violation."""
@@ -76,35 +80,11 @@ class Accounts:
                 await trio.sleep(0.1)
 
 
-class _Client:
-    """Does one thing after the other in the process of some node, like a call on its socket."""
-
+class _Client(Client):
     def __init__(self, world: World, accounts: Accounts, number: int) -> None:
-        self._world = world
+        super().__init__(world, number)
         self._accounts = accounts
         self._ledger = accounts.ledger
-        self._name = f"{type(self).__name__.lower()} {number}"
-        self._random = Random(f"{self._name} {world.plan.seed}")
-        self._timeout = world.plan.settings.election_timeout[1]
-        self._node = ""
-        self.stopped = False
-
-    async def run(self) -> None:
-        while not self.stopped:
-            await trio.sleep(self._random.expovariate(10.0))
-            process = self._world.some_process(self._random, self._node)
-            if process is None:
-                continue
-            self._node = process.name
-            try:
-                await process.order(self._work, process)
-            except EXPECTED_ERRORS:
-                self._world.count(f"{type(self).__name__.lower()} interrupted")
-            except Exception as error:
-                self._world.fail(error)
-
-    async def _work(self, process: Process) -> None:
-        raise NotImplementedError
 
 
 class Teller(_Client):

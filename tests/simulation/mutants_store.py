@@ -8,11 +8,13 @@ from typing import Any
 
 import trio
 
+from raftd.api import watches
 from raftd.api.audience import Audience
 from raftd.api.watches import Watch, Watches
 from raftd.state_machine.kv import history, outcome, transactions
 from raftd.state_machine.kv.commands import Operation, Txn
 from raftd.state_machine.kv.queries import Followed, Following, Trimmed
+from tests.simulation import stories_store
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 
@@ -131,3 +133,26 @@ def resumed_too_late(patches: Patches) -> None:
         return original(self, key, after=after + 1, **options)  # type: ignore[no-any-return]
 
     original = patches.set(Watches, "watch", watch)
+
+
+@mutation(
+    "a watcher that is woken at the very end of its wait does not read",
+    story=stories_store.change_at_the_end_of_a_wait,
+)
+def watcher_woken_too_late(patches: Patches) -> None:
+    async def has_news(self: Watch) -> bool:
+        self._news = trio.Event()
+        with trio.move_on_after(watches.PROGRESS_INTERVAL) as wait:
+            await self._news.wait()
+        self._news = None
+        return not wait.cancelled_caught
+
+    patches.set(Watch, "_has_news", has_news)
+
+
+@mutation(
+    "the task that reads for all watchers ends the node if a read fails",
+    story=stories_store.changes_cannot_be_read,
+)
+def watchers_end_the_node(patches: Patches) -> None:
+    patches.set(watches, "CallFailed", ())

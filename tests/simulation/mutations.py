@@ -86,6 +86,7 @@ def every() -> list[Mutation]:
     """All of them; their modules register them when they are imported."""
     from tests.simulation import (  # noqa: PLC0415
         mutants_elections,  # noqa: F401
+        mutants_intervals,  # noqa: F401
         mutants_keys,  # noqa: F401
         mutants_leases,  # noqa: F401
         mutants_log,  # noqa: F401
