@@ -92,7 +92,7 @@ class Call(ABC):
     @staticmethod
     @abstractmethod
     def merge(first: bytes, second: bytes) -> bytes:
-        """One encoded message with the fields of two."""
+        """One encoded message with the fields of two. The first has some."""
 
     @abstractmethod
     def _next_request(self) -> tuple[Message, int] | None:

@@ -41,7 +41,7 @@ class JsonCall(Call):
 
     @staticmethod
     def merge(first: bytes, second: bytes) -> bytes:
-        return b"%s,%s" % (first[:-1], memoryview(second)[1:])
+        return first if second == b"{}" else b"%s,%s" % (first[:-1], memoryview(second)[1:])
 
     def _next_request(self) -> tuple[Message, int] | None:
         if self.method.kind is Kind.STREAM:

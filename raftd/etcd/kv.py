@@ -28,8 +28,7 @@ def get_range(call: Call, request: Message) -> None:
 
 
 def _reply_range(call: Call, found: Found) -> None:
-    response = pb.RangeResponse(header=call.port.header(found.revision))
-    _reply(call, found.items, partial(_fill_range, response, found))
+    _reply(call, found, partial(_fill_range, pb.RangeResponse(), found))
 
 
 def _guard(select: Select, call: Call, found: Found) -> None:
@@ -55,7 +54,7 @@ def put(call: Call, request: Message) -> None:
 
 
 def _reply_put(call: Call, changed: Changed) -> None:
-    call.reply(pb.PutResponse(header=call.port.header(changed.revision)))
+    call.reply_encoded(call.port.encoded_header(call.encode, changed.revision))
 
 
 def delete_range(call: Call, request: Message) -> None:
@@ -86,13 +85,11 @@ def _transact(
 
 
 def _reply_one(kind: Message, fill: Callable[..., Message], call: Call, done: Transacted) -> None:
-    response = kind(header=call.port.header(done.revision))
-    _reply(call, items_of(done), partial(fill, response, done.results[0]))
+    _reply(call, done, partial(fill, kind(), done.results[0]))
 
 
 def _reply_txn(wanted: Transaction, call: Call, done: Transacted) -> None:
-    response = pb.TxnResponse(header=call.port.header(done.revision))
-    _reply(call, items_of(done), partial(_fill_txn, response, wanted, done, done.revision))
+    _reply(call, done, partial(_fill_txn, pb.TxnResponse(), wanted, done, done.revision))
 
 
 def items_of(result: Found | Transacted) -> Sequence[Item]:
@@ -101,9 +98,11 @@ def items_of(result: Found | Transacted) -> Sequence[Item]:
     return [item for each in result.results for item in items_of(each)]
 
 
-def _reply(call: Call, items: Sequence[Item], make: Callable[[], Message]) -> None:
+def _reply(call: Call, result: Found | Transacted, make: Callable[[], Message]) -> None:
+    """`make` returns the response without its header."""
+    header, items = call.port.encoded_header(call.encode, result.revision), items_of(result)
     if len(items) <= _FEW_ITEMS:
-        call.reply(make())
+        call.reply_encoded(call.merge(header, call.encode(make())))
         return
     size = sum(len(item.key) + len(item.value) + _ITEM_BYTES for item in items)
     if not call.exchange.reserve(size):
@@ -113,6 +112,7 @@ def _reply(call: Call, items: Sequence[Item], make: Callable[[], Message]) -> No
         async with call.port.encoding:
             encoded = await call.port.scheduler.in_thread(lambda: call.encode(make()))
         call.exchange.unreserve()
+        encoded = call.merge(header, encoded)
         call.reply_encoded(encoded)
 
     call.spawn(encode)
@@ -150,14 +150,13 @@ def _fill_deletion(response: Message, found: Found) -> Message:
 
 
 def _fill_txn(response: Message, wanted: Transaction, done: Transacted, revision: int) -> Message:
-    response.header.SetInParent()
     response.succeeded = done.succeeded
     branch = wanted.then if done.succeeded else wanted.otherwise
     for operation, result in zip(branch, done.results, strict=True):
         each = response.responses.add()
         if isinstance(result, Transacted):
             assert isinstance(operation, Transaction)
-            _fill_txn(each.response_txn, operation, result, revision)
+            _fill_txn(each.response_txn, operation, result, revision).header.SetInParent()
         else:
             name, fill = _RESPONSES[type(operation)]
             fill(getattr(each, name), result).header.revision = revision

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -51,7 +51,11 @@ class Port:
         self._settings = settings
         self.admission = Admission(api, self.listener, settings, data_dir)
         self._lasting: set[Call] = set()
-        self._header = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
+        ids = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
+        self._response = pb.HeaderResponse(header=ids)
+        self._header = self._response.header
+        self._encoded = b""
+        self._encoded_for: object = None
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
@@ -86,6 +90,14 @@ class Port:
         header.revision = self.api.intervals.revision if revision is None else revision
         header.raft_term = self.api.endpoints.term
         return header
+
+    def encoded_header(self, encode: Callable[[Message], bytes], revision: int) -> bytes:
+        """A response with only its header. Those that are made together mostly have the same."""
+        wanted = encode, revision, self.api.endpoints.term
+        if wanted != self._encoded_for:
+            self.header(revision)
+            self._encoded, self._encoded_for = encode(self._response), wanted
+        return self._encoded
 
     @contextmanager
     def lasting(self, call: Call) -> Iterator[None]:

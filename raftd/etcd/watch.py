@@ -63,12 +63,10 @@ class _Stream:
             async with self._queue:
                 await self.call.room()
 
-    def encode(self, watch_id: int, revision: int | None = None, **fields: object) -> bytes:
-        header = self.call.port.header(revision)
-        return self.call.encode(pb.WatchResponse(header=header, watch_id=watch_id, **fields))
-
     def tell(self, watch_id: int, revision: int | None = None, **fields: object) -> None:
-        self.call.send_now(self.encode(watch_id, revision, **fields))
+        header = self.call.port.header(revision)
+        response = pb.WatchResponse(header=header, watch_id=watch_id, **fields)
+        self.call.send_now(self.call.encode(response))
 
     def create(self, request: Message) -> None:
         request.key = request.key or b"\0"
@@ -100,6 +98,7 @@ class _Stream:
 
     def cancel(self, watch_id: int, revision: int | None = None, **why: object) -> None:
         if (watcher := self._watchers.pop(watch_id, None)) is not None:
+            watcher.is_cancelled = True
             watcher.scope.cancel()
             self.call.exchange.hold(-watcher.size)
             self.tell(watch_id, revision, canceled=True, **why)
@@ -134,6 +133,8 @@ class _Watcher:
         """All events up to this revision have been sent."""
         self.size = _WATCH_BYTES + len(request.key) + len(request.range_end)
         self.scope = trio.CancelScope()
+        self.is_cancelled = False
+        self._encoded_id = call.encode(pb.WatchResponse(watch_id=watch_id))
         self._stream = stream
         self._notifies: bool = request.progress_notify
         self.watch = call.api.intervals.watch(
@@ -183,7 +184,7 @@ class _Watcher:
     async def _deliver(self, events: Events) -> None:
         stream = self._stream
         is_due = events.is_progress and self._notifies and stream.barrier == math.inf
-        if is_due and stream.has_room and not self.scope.cancel_called:
+        if is_due and stream.has_room and not self.is_cancelled:
             stream.tell(self.id, max(self.position, events.revision))
         if not events.parts:
             self._move(events.revision)
@@ -204,11 +205,11 @@ class _Watcher:
         return True
 
     def _send(self, events: Events) -> None:
-        stream = self._stream
-        if not self.scope.cancel_called:
+        call = self._stream.call
+        if not self.is_cancelled:
             for part in events.parts:
-                head = stream.encode(self.id, events.revision)
-                stream.call.send_now(stream.call.merge(head, part))
+                header = call.port.encoded_header(call.encode, events.revision)
+                call.send_now(call.merge(call.merge(header, self._encoded_id), part))
             self._move(events.revision)
 
     def _move(self, revision: int) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 import struct
-from ctypes import byref, c_void_p, string_at
+from ctypes import byref, c_void_p
 from typing import Any
 
 from raftd.http import nghttp2
@@ -87,7 +87,7 @@ class Http2:
         self.wants_input = True
         self._large: set[_Stream] = set()
         self._answered_early: list[int] = []
-        self._frame = c_void_p()
+        self._frame: Any = nghttp2.BYTES()
         self.pointer = c_void_p()
         if nghttp2.session_server_new2(byref(self.pointer), _CALLBACKS, self, _OPTIONS):
             raise MemoryError
@@ -141,7 +141,7 @@ class Http2:
         while size < WRITE_BYTES:
             length = nghttp2.mem_send(self.pointer, frame)
             if length > 0:
-                frames.append(string_at(self._frame, length))
+                frames.append(self._frame[:length])
                 size += length
             elif length < 0:
                 raise ConnectionAbortedError
@@ -243,11 +243,11 @@ def _on_frame(_: int, address: int, session: Http2) -> int:
     return 0
 
 
-def _on_data(_: int, _flags: int, stream_id: int, data: int, size: int, session: Http2) -> int:
+def _on_data(_: int, _flags: int, stream_id: int, data: Any, size: int, session: Http2) -> int:
     session.uncredited += size
     if (stream := session.streams.get(stream_id)) is not None:
         stream.uncredited += size
-        stream.received(string_at(data, size))
+        stream.received(data[:size])
     return 0
 
 
@@ -259,14 +259,14 @@ def _on_close(_: int, stream_id: int, _error: int, session: Http2) -> int:
 
 
 def _read(
-    pointer: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
+    _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
 ) -> int:
     stream = session.streams[stream_id]
     data = stream.output.take(most)
     if stream.is_gone and not stream.output:
         if stream.trailers:
             flags[0] = nghttp2.DATA_FLAG_EOF | nghttp2.DATA_FLAG_NO_END_STREAM
-            nghttp2.submit_trailer(pointer, stream_id, *nghttp2.fields(stream.trailers))
+            nghttp2.submit_trailer(session.pointer, stream_id, *nghttp2.fields(stream.trailers))
         else:
             flags[0] = nghttp2.DATA_FLAG_EOF
         session.answered(stream)

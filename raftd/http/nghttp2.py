@@ -13,6 +13,7 @@ from ctypes import (
     PYFUNCTYPE,
     Structure,
     byref,
+    c_char,
     c_char_p,
     c_int,
     c_size_t,
@@ -29,7 +30,8 @@ from typing import Any
 from raftd.http.exchange import Headers
 
 LIBRARY = "libnghttp2.so.14"
-DATA, HEADERS = 0, 1
+BYTES = POINTER(c_char)
+HEADERS = 1
 FLAG_END_STREAM = 1
 DATA_FLAG_EOF, DATA_FLAG_NO_END_STREAM = 1, 2
 ERR_DEFERRED, ERR_TEMPORAL_CALLBACK_FAILURE = -508, -521
@@ -65,6 +67,13 @@ def _function(name: str, *arguments: Any, result: Any = c_int) -> Any:
     return function
 
 
+def _unchecked(name: str, result: Any = c_int) -> Any:
+    """For calls that each request makes. Arguments must be C ints or objects of ctypes."""
+    function = _function(name, result=result)
+    function.argtypes = None
+    return function
+
+
 def _callback(*arguments: Any, result: Any = c_int) -> Any:
     return PYFUNCTYPE(result, c_void_p, *arguments, py_object)
 
@@ -72,7 +81,7 @@ def _callback(*arguments: Any, result: Any = c_int) -> Any:
 session_server_new2 = _function("session_server_new2", c_void_p, py_object, c_void_p)
 session_del = _function("session_del", result=None)
 mem_recv = _function("session_mem_recv", c_char_p, c_size_t, result=c_ssize_t)
-mem_send = _function("session_mem_send", c_void_p, result=c_ssize_t)
+mem_send = _unchecked("session_mem_send", c_ssize_t)
 want_read = _function("session_want_read")
 resume_data = _function("session_resume_data", c_int)
 consume_connection = _function("session_consume_connection", c_size_t)
@@ -81,8 +90,8 @@ set_local_window_size = _function("session_set_local_window_size", c_uint8, c_in
 get_last_proc_stream_id = _function("session_get_last_proc_stream_id")
 terminate_session = _function("session_terminate_session", c_uint32)
 submit_settings = _function("submit_settings", c_uint8, c_char_p, c_size_t)
-submit_response = _function("submit_response", c_int, c_void_p, c_size_t, c_void_p)
-submit_trailer = _function("submit_trailer", c_int, c_void_p, c_size_t)
+submit_response = _unchecked("submit_response")
+submit_trailer = _unchecked("submit_trailer")
 submit_rst_stream = _function("submit_rst_stream", c_uint8, c_int, c_uint32)
 submit_goaway = _function("submit_goaway", c_uint8, c_int, c_uint32, c_char_p, c_size_t)
 memmove = PYFUNCTYPE(None, c_void_p, c_char_p, c_size_t)(("memmove", _library))
@@ -91,7 +100,7 @@ _CALLBACKS = {
     "on_begin_headers": _callback(c_void_p),
     "on_header": _callback(c_void_p, c_char_p, c_size_t, c_char_p, c_size_t, c_uint8),
     "on_frame_recv": _callback(c_void_p),
-    "on_data_chunk_recv": _callback(c_uint8, c_int, c_void_p, c_size_t),
+    "on_data_chunk_recv": _callback(c_uint8, c_int, BYTES, c_size_t),
     "on_stream_close": _callback(c_int, c_uint32),
 }
 READ = _callback(c_int, c_void_p, c_size_t, POINTER(c_uint32), c_void_p, result=c_ssize_t)
@@ -123,12 +132,12 @@ def options() -> c_void_p:
 
 
 @lru_cache(maxsize=64)
-def fields(headers: Headers, status: int = 0) -> tuple[object, int]:
+def fields(headers: Headers, status: int = 0) -> tuple[object, c_size_t]:
     """An array of nghttp2_nv, and its length."""
     if status:
         headers = ((b":status", b"%d" % status), *headers)
     each = [_Field(name, value, len(name), len(value), 0) for name, value in headers]
-    return (_Field * len(each))(*each), len(each)
+    return (_Field * len(each))(*each), c_size_t(len(each))
 
 
 def _new(kind: str) -> c_void_p:
