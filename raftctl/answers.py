@@ -35,6 +35,16 @@ class Member(TypedDict):
     warnings: list[str]
 
 
+class Finding(TypedDict):
+    code: str
+    severity: str
+    subject: str
+    cause: str
+    command: str
+    host: NotRequired[str | None]
+    blocks_reboot: bool
+
+
 class Status(TypedDict):
     node: str
     cluster_id: str
@@ -51,6 +61,7 @@ class Status(TypedDict):
     members: list[Member]
     joint: bool
     removed: bool
+    findings: NotRequired[list[Finding]]
 
 
 class Quorum(TypedDict):

@@ -5,12 +5,12 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING
 
-from raftctl import status_view
+from raftctl import findings, status_view
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 
 if TYPE_CHECKING:
-    from raftctl.answers import Status
+    from raftctl.answers import Finding, Status
 
 
 class State(enum.IntEnum):
@@ -24,23 +24,20 @@ class State(enum.IntEnum):
 
 def judge(status: Status) -> tuple[State, str]:
     """The state of the cluster, and a sentence with the reason."""
-    if not status["writable"]:
-        return (
-            State.CRITICAL,
-            f"cannot write: {status.get('reason') or 'the node does not say why'}",
-        )
-    problems, warnings = [], []
-    for member in status["members"]:
-        name, problem = member["name"], member.get("problem")
-        if problem or not member["reachable"]:
-            problems.append(f"{name}: {problem or 'does not answer'}")
-        warnings += [f"{name}: {warning}" for warning in member["warnings"]]
-    problems += warnings  # the worst first
-    if not problems:
+    found = findings.of(status)
+    if not found:
         tolerated = status_view.tolerated(status)
         return State.OK, f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
-    more = f" (and {len(problems) - 1} more: see raftctl status)" if len(problems) > 1 else ""
-    return State.WARNING, f"{problems[0]}{more}"
+    sentence = findings.sentence(found[0])
+    if len(found) > 1 and status["writable"]:
+        sentence += f" (and {len(found) - 1} more: see raftctl status)"
+    return state_of(found), sentence
+
+
+def state_of(found: list[Finding]) -> State:
+    if any(each["severity"] == findings.CRITICAL for each in found):
+        return State.CRITICAL
+    return State.WARNING if found else State.OK
 
 
 def of_failure(failure: Failure) -> tuple[State, str]:

@@ -18,6 +18,7 @@ from raftd import __version__
 
 _COMMANDS = {
     "status": "raftctl.commands.status:status",
+    "doctor": "raftctl.commands.doctor:doctor",
     "members": "raftctl.commands.members:members",
     "clients": "raftctl.commands.clients:clients",
     "leader": "raftctl.commands.leader:leader",

@@ -39,8 +39,13 @@ def finding(node: str | None) -> tuple[str, str] | None:
     for state, sentence in _FINDINGS.items():
         if state in units:
             unit = units[state]
-            return sentence.format(unit=unit), _last_line(unit) if state == "failed" else ""
+            return sentence.format(unit=unit), last_line(unit) if state == "failed" else ""
     return None
+
+
+def state(unit: str, name: str = "ActiveState") -> str:
+    """One property of a unit."""
+    return _said("systemctl", "show", "--value", f"--property={name}", unit).strip()
 
 
 def names(start: str) -> list[str]:
@@ -58,7 +63,7 @@ def _configurations() -> list[str]:
         return []
 
 
-def _last_line(unit: str) -> str:
+def last_line(unit: str) -> str:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
     lines = _said("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
     return cut(clean(lines[0]), _LONGEST, "...")

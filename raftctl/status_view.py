@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftctl import table, units
+from raftctl import findings, table, units
 from raftctl.printer import UNLIMITED
 from raftctl.table import Cell, Column, Paint, Row
+from raftctl.text import clean
 
 if TYPE_CHECKING:
     from raftctl.answers import Member, Status
@@ -186,11 +187,11 @@ def _number(value: int | None) -> str:
 
 
 def _problems(status: Status, width: int, paint: Paint) -> list[str]:
-    problems = []
-    for member in status["members"]:
-        if problem := member.get("problem"):
-            problems.append((member["name"], Cell(problem, "bad")))
-        problems += [(member["name"], Cell(warning, "strong")) for warning in member["warnings"]]
+    problems = [
+        (clean(each["subject"]), Cell(each["cause"], findings.look(each)))
+        for each in findings.of(status)
+        if not findings.is_about_writing(each)  # the first line has that
+    ]
     if not problems:
         return []
     return ["", paint("Problems", "strong"), *table.fields(problems, width, paint)]

@@ -4,35 +4,11 @@ from __future__ import annotations
 
 import time
 
-_SIZES = ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
+from raftd.quantities import duration, size
+
+__all__ = ["duration", "moment", "size", "who"]
+
 _YEAR_9999_MS = 253_370_764_800_000
-_DURATIONS = ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s"))
-
-
-def size(count: int) -> str:
-    """A number of bytes: "512 B", "1.5 MiB"."""
-    if count < 1024:
-        return f"{count} B"
-    amount = float(count)
-    unit = -1
-    while amount >= 1023.95 and unit < len(_SIZES) - 1:
-        amount /= 1024
-        unit += 1
-    return f"{amount:.1f} {_SIZES[unit]}"
-
-
-def duration(milliseconds: int) -> str:
-    """Two units at most: "0.2 s", "12 s", "3 min 5 s", "3 h 12 min", "4 d 3 h"."""
-    milliseconds = max(0, milliseconds)
-    if milliseconds < 10_000:
-        return f"{milliseconds / 1000:.1f} s"
-    seconds = milliseconds // 1000
-    for length, unit, smaller_length, smaller_unit in _DURATIONS:
-        if seconds >= length:
-            rest = seconds % length // smaller_length
-            whole = f"{seconds // length} {unit}"
-            return f"{whole} {rest} {smaller_unit}" if rest else whole
-    return f"{seconds} s"
 
 
 def moment(unix_ms: int, *, precise: bool = False) -> str:

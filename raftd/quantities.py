@@ -1,6 +1,7 @@
 """`duration_s` and `size_bytes`: read durations and sizes as people type them.
 
-Command lines and configuration files share them. The caller checks the range.
+Command lines and configuration files share them. The caller checks the range. `duration` and `size`
+write them for people.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ _SIZES = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
     for power, letter in enumerate("kmgt", 1)
     for ending, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))
 }
+_SIZE_UNITS = ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
+_DURATIONS = ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s"))
 
 
 def duration_s(text: str, unit: str = "s") -> float:
@@ -65,6 +68,32 @@ def size_bytes(text: str) -> int:
     if match is None or match[3] not in _SIZES or (match[2] and _SIZES[match[3]] == 1):
         raise ValueError(f"{_quoted(text)} is not a size; write one such as 512KiB, 64MiB or 2GiB")
     return _scaled(match, _SIZES[match[3]])
+
+
+def size(count: int) -> str:
+    """A number of bytes: "512 B", "1.5 MiB"."""
+    if count < 1024:
+        return f"{count} B"
+    amount = float(count)
+    unit = -1
+    while amount >= 1023.95 and unit < len(_SIZE_UNITS) - 1:
+        amount /= 1024
+        unit += 1
+    return f"{amount:.1f} {_SIZE_UNITS[unit]}"
+
+
+def duration(milliseconds: int) -> str:
+    """Two units at most: "0.2 s", "12 s", "3 min 5 s", "3 h 12 min", "4 d 3 h"."""
+    milliseconds = max(0, milliseconds)
+    if milliseconds < 10_000:
+        return f"{milliseconds / 1000:.1f} s"
+    seconds = milliseconds // 1000
+    for length, unit, smaller_length, smaller_unit in _DURATIONS:
+        if seconds >= length:
+            rest = seconds % length // smaller_length
+            whole = f"{seconds // length} {unit}"
+            return f"{whole} {rest} {smaller_unit}" if rest else whole
+    return f"{seconds} s"
 
 
 def _scaled(number: re.Match[str], factor: int) -> int:

@@ -57,12 +57,11 @@ def status(session: Session, checks: bool) -> int:
     With --check it is that of a plugin for Nagios, Icinga or Checkmk:
 
     \b
-    0  ok        the cluster can write, and no member has a problem
-    1  warning   it can write, but a member does not answer or has a
-                 problem, its clock is off by more than half a second, or
-                 its certificate expires within 30 days
-    2  critical  it cannot write, also while a leader is being elected, or
-                 no node of this host answers
+    0  ok        there is no finding (see `raftctl doctor`)
+    1  warning   the cluster can write, but something is wrong with a member,
+                 a service, a job, a reboot or a backup
+    2  critical  it cannot write, also while a leader is being elected; a
+                 service runs nowhere; or no node of this host answers
     3  unknown   the node of this host cannot be asked, for instance because
                  you lack the permission
     """

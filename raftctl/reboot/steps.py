@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from raftctl import findings
 from raftctl.commands.status import fetch
 from raftctl.elect.survey import why_needed
 from raftctl.exit_codes import ExitCode
@@ -114,10 +115,20 @@ class Steps:
     def _check_idle(self, name: str) -> None:
         """Raises Later if a reboot would interrupt something. Otherwise dpkg cannot begin now."""
         reason = next(work.unfinished(self._session, self._host), None)
-        if reason := reason or why_needed(self._session, name):
+        if reason := reason or self._why_blocked(name):
             raise Later(reason)
         if self._host.is_installing():
             raise Later("apt or dpkg is changing packages on this host")
+
+    def _why_blocked(self, name: str) -> str | None:
+        """The findings come from this node's state, so call this after a linearizable read."""
+        status = self._status()
+        if "findings" not in status:  # the daemon is still that of raftd 0.1
+            return why_needed(self._session, name)
+        for each in status["findings"]:
+            if each["blocks_reboot"]:
+                return f"{findings.sentence(each)}; `raftctl doctor` says what to do"
+        return None
 
     def _give_back(self, turn: Turn) -> None:
         if not turn.drained:

@@ -13,6 +13,7 @@ from random import SystemRandom
 from raftd.api.clients import Clients
 from raftd.api.cluster import Cluster
 from raftd.api.endpoints import Endpoints
+from raftd.api.health import Health
 from raftd.api.intervals import Intervals
 from raftd.api.keys import Keys
 from raftd.api.leases import Leases
@@ -46,5 +47,6 @@ class Api:
         self.endpoints = Endpoints(node, self.store, urls)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
+        self.health = Health(node, self.store, self.locks)
         self.members = Members(node)
         self.keys = Keys(node)

@@ -149,7 +149,7 @@ async def _run(
             dice=random.SystemRandom(),
             addresses=config.members,
             state_trace=_state_trace(config),
-            warning=lambda: transport.warning,
+            warnings=transport.warnings,
             keys=keys,
         )
         manager = ServiceManager()

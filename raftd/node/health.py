@@ -6,6 +6,7 @@ A node that is not healthy does not lead, nor does one that an administrator has
 from __future__ import annotations
 
 import logging
+from collections import deque
 
 import trio
 
@@ -15,6 +16,9 @@ from raftd.storage.disk import Disk
 
 QUICK = 0.02
 """Seconds in which a healthy disk finishes a write."""
+SLOW = 0.1
+SLOW_SAVES, OF_SAVES = 5, 20
+"""A disk is slow if so many of its last saves took SLOW seconds."""
 
 log = logging.getLogger("raftd.node")
 
@@ -36,6 +40,24 @@ class Health:
         self.wrong_state: str | None = None
         """Why this node's state cannot be trusted. Then it applies nothing and answers no
         client."""
+        self._log_event = self._state_event = ""
+        self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
+
+    def save_ended(self) -> None:
+        if self.save_began is not None:
+            self._saves.append((self.save_began, trio.current_time()))
+        self.save_began = None
+
+    def slow_saves(self, window: float) -> list[float]:
+        """The seconds that slow saves took in the last `window`, unless they were exceptions."""
+        since = trio.current_time() - window
+        slow = [end - began for began, end in self._saves if end > since and end - began >= SLOW]
+        return slow if len(slow) >= SLOW_SAVES or sum(slow) > self.stall_limit else []
+
+    @property
+    def event(self) -> str:
+        """The journal's name for `problem`."""
+        return self._log_event if self.log_problem else self._state_event
 
     @property
     def problem(self) -> str | None:
@@ -60,7 +82,7 @@ class Health:
 
     def set_log_problem(self, problem: str | None, event: str = "disk-recovered") -> None:
         if problem != self.log_problem:
-            self.log_problem = problem
+            self.log_problem, self._log_event = problem, event
             if problem is not None:
                 log.warning("%s", problem, extra=events.fields(event))
             else:
@@ -69,7 +91,7 @@ class Health:
 
     def set_state_problem(self, problem: str | None, event: str = "") -> None:
         if problem != self.state_problem:
-            self.state_problem = problem
+            self.state_problem, self._state_event = problem, event
             if problem is not None:
                 log.warning("%s", problem, extra=events.fields(event))
             else:

@@ -38,6 +38,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.core import Core, NodeSettings
+from raftd.node.diagnosis.examination import Examination, Warnings
 from raftd.node.health import Health
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.keys import Keys
@@ -84,12 +85,12 @@ class Node:
         addresses: Mapping[str, str] | None = None,
         wall_clock: Callable[[], float] = time.time,
         state_trace: Sink | None = None,
-        warning: Callable[[], str | None] = lambda: None,
+        warnings: Warnings = dict,
         keys: KeyStore | None = None,
     ) -> None:
         """`addresses` of members are used until the members are changed for the first time. The
-        algorithm's events go to `state_trace`, if there is one. `warning` returns a warning for
-        this node's status, or None. `keys` must be loaded."""
+        algorithm's events go to `state_trace`, if there is one. `warnings` returns those of
+        the network, for the status. `keys` must be loaded."""
         self.name = disk.identity.name
         self._network = network
         raft = _algorithm(scheduler, disk, machine, settings, dice, wall_clock, state_trace)
@@ -121,10 +122,11 @@ class Node:
 
         self.members = Members(core, self.peers)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
-        self.status_view = Status(
-            core, self.applier, self.peers, lambda: warning() or self.keys.warning
-        )
         self.log_view = LogView(core, self.applier)
+        examination = Examination(
+            core, self.peers, self.log_view, (warnings, self.keys.warnings), lambda _: 0
+        )
+        self.status_view = Status(core, self.applier, self.peers, examination)
         self.leadership = Leadership(core, self.peers)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)

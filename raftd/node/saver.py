@@ -80,7 +80,7 @@ class Saver:
             self._finish(batch)
 
     def _write_ended(self) -> None:
-        self._health.save_began = None
+        self._health.save_ended()
         self._stall.cancel()
 
     def _finish(self, batch: Batch) -> None:

@@ -227,6 +227,11 @@ class Transport:
             return None  # peers have connected since, so they trust it: a clock was corrected
         return own.warning
 
+    def warnings(self) -> dict[str, str | None]:
+        """`warning`, by the code of its finding."""
+        listens = self._server is None or self._server.problem is None
+        return {"certificate" if listens else "member-warning": self.warning}
+
     def trouble_with(self, name: str) -> str | None:
         """Why there is no connection to this peer, if that is known."""
         known = self._peers.get(name)

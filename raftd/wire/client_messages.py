@@ -98,8 +98,10 @@ class TransferResponse(msgspec.Struct, frozen=True, tag="transfer!"):
     leader: Name
 
 
-class ReportRequest(msgspec.Struct, frozen=True, tag="report?"):
-    """Ask a node for a report about itself."""
+class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
+    """Ask a node for a report about itself. raftd 0.1 ignores `vitals`."""
+
+    vitals: bool = False
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!"):

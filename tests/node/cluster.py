@@ -206,7 +206,7 @@ class Host:
                         self._settings,
                         dice=random.Random(f"{self.name}{self.disk.identity.life}"),
                         wall_clock=lambda: NOON + trio.current_time() + self.clock_error,
-                        warning=lambda: self.warning,
+                        warnings=lambda: {"certificate": self.warning},
                     )
                     await self.node.run(task_status=task_status)
         except* Killed:

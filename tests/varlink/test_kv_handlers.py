@@ -229,7 +229,8 @@ async def test_timeouts_are_bounded(
     await socket.call("KV.Get", key=A, timeout_ms=timeout_ms)
     await socket.call("Node.GetStatus", timeout_ms=timeout_ms)
     assert node.proposals[0].timeout == seconds
-    assert node.timeouts == [seconds, seconds if timeout_ms else 1.0]
+    assert node.timeouts[0] == seconds
+    assert set(node.timeouts[1:]) == {seconds if timeout_ms else 1.0}
     for wrong in (0, -1):
         assert await refused(socket, "KV.Get", key=A, timeout_ms=wrong) == invalid("timeout_ms")
 

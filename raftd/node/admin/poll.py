@@ -16,7 +16,9 @@ from raftd.wire.client_messages import ReportRequest, ReportResponse
 _decode = msgspec.msgpack.Decoder(NodeReport).decode
 
 
-async def poll(peers: Peers, names: Iterable[str], timeout: float) -> dict[str, NodeReport]:
+async def poll(
+    peers: Peers, names: Iterable[str], timeout: float, *, vitals: bool = False
+) -> dict[str, NodeReport]:
     """Return the reports of the members that answer within `timeout` seconds.
 
     Half a round trip is subtracted from `time_ms`, so that the clocks can be compared.
@@ -26,7 +28,7 @@ async def poll(peers: Peers, names: Iterable[str], timeout: float) -> dict[str, 
     async def ask(name: str) -> None:
         asked = trio.current_time()
         try:
-            response = await peers.call(name, ReportRequest(), timeout)
+            response = await peers.call(name, ReportRequest(vitals), timeout)
             if isinstance(response, ReportResponse):
                 report = _decode(response.report)
                 if report.supports <= features.CHECKS and not _has_tables(response.report):

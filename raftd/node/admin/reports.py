@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raftd.findings import Finding
 from raftd.state_machine.state_hash import Tables
 
 
@@ -14,6 +15,18 @@ class PeerReport(msgspec.Struct, frozen=True):
     match_index: int
     last_contact_ms: int | None
     refused: str | None = None
+
+
+class Vitals(msgspec.Struct, frozen=True):
+    """What a node adds to its report when somebody asks for the cluster's status."""
+
+    findings: tuple[Finding, ...] = ()
+    heard_ms: dict[str, int] = {}
+    """how long ago each member's last message arrived"""
+    troubles: dict[str, str] = {}
+    """the members that it cannot connect to, and why"""
+    limits: dict[str, str] = {}
+    """settings that should be the same on all members"""
 
 
 class NodeReport(msgspec.Struct, frozen=True):
@@ -58,6 +71,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     """Unix milliseconds by this node's own clock when it was asked."""
     began_at: int = 1
     """The index of the first entry of this cluster, as far as this node knows."""
+    vitals: Vitals | msgspec.UnsetType = msgspec.UNSET
 
     def missing(self, match_index: int) -> int:
         """How many entries a member lacks that has those up to `match_index`."""
@@ -123,6 +137,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     """a change of the voters is under way, so two majorities are needed"""
     removed: bool = False
     """the asked node is no longer a member"""
+    findings: tuple[Finding, ...] = ()
+    """the worst come first"""
 
 
 class QuorumReport(msgspec.Struct, frozen=True):

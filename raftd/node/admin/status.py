@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-
 import msgspec
 import trio
 
@@ -12,6 +10,8 @@ from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, PeerReport
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
+from raftd.node.diagnosis.examination import Examination
+from raftd.node.diagnosis.members import Diagnosis, wrong_clocks
 from raftd.node.peers.peers import Peers
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
@@ -24,21 +24,18 @@ _LOST = (
     "it lost acknowledged entries, as with an old copy of its data directory: restore the newest"
     " one, or remove the member and add it again"
 )
-MAX_CLOCK_ERROR_MS = 500
-"""If a member's clock differs more from the others', there is a warning. Nothing depends on it."""
 
 
 class Status:
     def __init__(
-        self, core: Core, applier: Applier, peers: Peers, warning: Callable[[], str | None]
+        self, core: Core, applier: Applier, peers: Peers, examination: Examination
     ) -> None:
-        """`warning` returns what an administrator should check although the node works, or None."""
         self._core = core
         self._state = core.state
         self._health = core.health
         self._applier = applier
         self._peers = peers
-        self._warning = warning
+        self._examination = examination
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
         self._leader_since_ms: int | None = None
@@ -52,9 +49,18 @@ class Status:
                 self._leader_since_ms = self._now_ms() if leader[0] is not None else None
             await self._core.roles_changed.park()
 
-    def handle_report(self, _: ReportRequest) -> Promise[ReportResponse]:
+    def handle_report(self, request: ReportRequest) -> Promise[ReportResponse]:
         """Answer another node that asks for this one's status."""
+        if request.vitals:
+            return self._core.scheduler.in_task(self._answer_with_vitals)
         return Promise.done(ReportResponse(msgspec.msgpack.encode(self.report())))
+
+    async def _answer_with_vitals(self) -> ReportResponse:
+        began_ms = self._now_ms()
+        vitals = await self._examination.vitals()
+        middle_ms = (began_ms + self._now_ms()) // 2  # of the round trip, as `poll` assumes
+        report = msgspec.structs.replace(self.report(), vitals=vitals, time_ms=middle_ms)
+        return ReportResponse(msgspec.msgpack.encode(report))
 
     def report(self) -> NodeReport:
         state = self._state
@@ -97,7 +103,7 @@ class Status:
             context.tables,
             self._core.disk.standing.drained,
             self._health.priority,
-            self._warning(),
+            self._examination.warning,
             self._now_ms(),
             self._core.machine.began_at,
         )
@@ -111,7 +117,7 @@ class Status:
         if state.is_removed:
             return "was removed from the cluster: stop it, and delete its data directory"
         if not state.configuration.members:
-            why = self._warning() or "it waits for the leader to find it"
+            why = self._examination.warning or "it waits for the leader to find it"
             return self._refused_by() or f"has not heard from the cluster yet: {why}"
         return None
 
@@ -124,9 +130,23 @@ class Status:
         """Ask all other members, for at most `timeout` seconds, and combine the answers."""
         state = self._state
         asked_ms = self._now_ms()
-        reports = await poll(self._peers, state.peers, timeout)
-        reports[state.name] = msgspec.structs.replace(self.report(), time_ms=asked_ms)
-        return self._combine(reports)
+        examined = self._core.scheduler.in_task(self._examination.vitals)
+        reports = await poll(self._peers, state.peers, timeout, vitals=True)
+        vitals = await examined
+        reports[state.name] = msgspec.structs.replace(
+            self.report(), time_ms=asked_ms, vitals=vitals
+        )
+        status, leader = self._combine(reports), _leader(reports)
+        refused = {each.name for each in (leader.peers if leader else ()) if each.refused}
+        diagnosis = Diagnosis(
+            status,
+            reports,
+            state.configuration,
+            self._core.settings.raft,
+            refused=refused.union(self._peers.refused),
+            refusing=self._peers.refused_by,
+        )
+        return msgspec.structs.replace(status, findings=diagnosis.findings())
 
     def _combine(self, reports: dict[str, NodeReport]) -> ClusterStatus:
         state = self._state
@@ -250,22 +270,12 @@ def _with_clocks(
 ) -> tuple[MemberStatus, ...]:
     """Add how far the clocks are ahead of `own_ms`, the members' own warnings, and one for each
     clock that differs from most others."""
-    clocks = sorted(report.time_ms for report in reports.values())
-    usual = clocks[(len(clocks) - 1) // 2]
-
-    def warnings(report: NodeReport) -> Iterator[str]:
-        if report.warning is not None:
-            yield report.warning
-        error_ms = report.time_ms - usual
-        if abs(error_ms) > MAX_CLOCK_ERROR_MS:
-            error = f"{abs(error_ms) / 1000:.1f} s {'ahead of' if error_ms > 0 else 'behind'}"
-            yield f"its clock is {error} the other members': check it with timedatectl"
-
+    clocks = wrong_clocks(reports)
     return tuple(
         msgspec.structs.replace(
             each,
             clock_ms=reports[each.name].time_ms - own_ms,
-            warnings=tuple(warnings(reports[each.name])),
+            warnings=tuple(filter(None, (reports[each.name].warning, clocks.get(each.name)))),
         )
         if each.name in reports
         else each

@@ -44,10 +44,11 @@ class Keys:
         self._asked: set[str] = set()
         self.joining = Joining(core, peers.trusted, members, settings)
 
-    @property
-    def warning(self) -> str | None:
-        """What a promotion or a renewal waits for, if an administrator can help."""
-        return None if self._renewal is None else self._promotion_waits() or self._renewal.warning
+    def warnings(self) -> dict[str, str | None]:
+        """What a promotion or a renewal waits for, by the code of its finding."""
+        if self._renewal is None:
+            return {}
+        return {"member-warning": self._promotion_waits(), "certificate": self._renewal.warning}
 
     async def run(self) -> None:
         if self._trusted.roster is None:

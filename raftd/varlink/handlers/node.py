@@ -19,7 +19,7 @@ PAGE = 1000
 class NodeCalls(MembersAndClients):
     async def get_status(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
-        return {"status": await self._cluster.status(caller=call.caller, timeout=timeout)}
+        return {"status": await self._health.status(caller=call.caller, timeout=timeout)}
 
     def get_version(self, _: Call) -> Reply:
         return {"version": __version__, "node": self._cluster.name}

@@ -1,0 +1,66 @@
+"""`raftctl doctor`: every finding, with its cause and the next command."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftctl import check, findings, stopped_node
+from raftctl.commands.status import fetch
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.reboot import turns
+from raftctl.session import Session
+from raftctl.text import clean
+
+if TYPE_CHECKING:
+    from raftctl.answers import Status
+
+_EXAMPLES = """
+raftctl doctor
+raftctl doctor -o json | jq -r '.findings[].code'
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--config",
+    type=click.Path(path_type=Path, dir_okay=False, readable=False),
+    help="The file to check if the node does not answer.",
+)
+@pass_session
+def doctor(session: Session, config: Path | None) -> int:
+    """Say what is wrong, why, and what to type next.
+
+    This lists the findings of all nodes that answer, also without a quorum. If the node of this
+    host does not answer, it checks its configuration, its unit and its data directory; use sudo
+    for that. It changes nothing.
+
+    The exit code is 0 without findings, 1 with warnings, 2 with a critical finding, and 3 if no
+    node is set up on this host.
+    """
+    answered: list[str] = []
+    try:
+        status: Status = turns.warn(session, fetch(session), time.time_ns() // 1_000_000)  # type: ignore[assignment]
+    except Failure as failure:
+        if failure.code not in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}:
+            raise
+        files = [config] if config else stopped_node.configurations(session)
+        if not files:
+            raise
+        found = [each for file in files for each in stopped_node.examine(file, failure)]
+    else:
+        found = findings.of(status)
+        answered = [each["name"] for each in status["members"] if each["reachable"]]
+    state, printer = check.state_of(found), session.printer
+    if session.json:
+        printer.json({"state": state.name.lower(), "findings": found, "answered": answered})
+    elif found:
+        printer.lines(findings.lines(found, printer.columns, printer.paint))
+    else:
+        printer.lines([clean(f"No findings on {', '.join(answered)}.")])
+    return state

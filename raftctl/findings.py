@@ -1,0 +1,77 @@
+"""The daemon's findings: `of` takes them from a status, `lines` shows them to people."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from raftctl import table
+from raftctl.table import Paint
+from raftctl.text import clean
+
+if TYPE_CHECKING:
+    from raftctl.answers import Finding, Status
+
+WARNING, CRITICAL = "warning", "critical"
+
+
+def of(status: Status) -> list[Finding]:
+    """The worst come first. A daemon of raftd 0.1 has none, so its other fields are used."""
+    if "findings" in status:
+        return status["findings"]
+    found, warnings = [], []
+    if not status["writable"]:
+        cause = f"cannot write: {status.get('reason') or 'the node does not say why'}"
+        found.append(make("no-quorum", CRITICAL, "cluster", cause, "raftctl status"))
+        found[0]["blocks_reboot"] = True
+    for member in status["members"]:
+        name, problem = member["name"], member.get("problem")
+        journal = f"journalctl -e -u raftd@{name}"
+        if problem or not member["reachable"]:
+            code = "member-problem" if member["reachable"] else "member-down"
+            found.append(make(code, WARNING, name, problem or "does not answer", journal, name))
+        warnings += [
+            make("member-warning", WARNING, name, w, journal, name) for w in member["warnings"]
+        ]
+    return found + warnings
+
+
+def make(
+    code: str, severity: str, subject: str, cause: str, command: str, host: str | None = None
+) -> Finding:
+    return {
+        "code": code,
+        "severity": severity,
+        "subject": subject,
+        "cause": cause,
+        "command": command,
+        "host": host,
+        "blocks_reboot": False,
+    }
+
+
+def is_about_writing(finding: Finding) -> bool:
+    """Whether it says why the cluster cannot write."""
+    return finding["code"] in {"no-quorum", "no-leader", "not-a-member"}
+
+
+def sentence(finding: Finding) -> str:
+    cause = finding["cause"]
+    return cause if is_about_writing(finding) else f"{finding['subject']}: {cause}"
+
+
+def look(finding: Finding) -> str:
+    return "bad" if finding["severity"] == CRITICAL else "strong"
+
+
+def lines(findings: Sequence[Finding], width: int, paint: Paint) -> list[str]:
+    """A paragraph for each. Commands are not wrapped, so that they can be copied."""
+    shown = []
+    for each in findings:
+        head = clean(f"{each['severity'].upper()} {each['code']} {each['subject']}")
+        blocks = " (blocks a reboot of this host)" if each["blocks_reboot"] else ""
+        where = f", on {host}" if (host := each.get("host")) else ""
+        shown += ["", paint(head, look(each)) + blocks]
+        shown += [f"  {line}" for line in table.wrap(clean(each["cause"]), max(20, width - 2))]
+        shown.append(clean(f"  Next{where}: {each['command']}"))
+    return shown[1:]

@@ -1,0 +1,73 @@
+"""`Health`: the status with the one list of findings, and whether this node is ready.
+
+Nothing runs until somebody asks. Timeouts are in seconds.
+"""
+
+from __future__ import annotations
+
+import msgspec
+import trio
+
+from raftd.api.access import DAEMON, Action, Caller, check
+from raftd.api.diagnosis import rules
+from raftd.api.diagnosis.workloads import REBOOT, Reading, Workloads
+from raftd.api.locks import Locks
+from raftd.api.store import Store
+from raftd.errors import CallFailed, NoQuorum
+from raftd.findings import Finding, finding, ordered
+from raftd.node.admin.reports import ClusterStatus
+from raftd.node.node import Node
+
+
+class Health:
+    def __init__(self, node: Node, store: Store, locks: Locks) -> None:
+        self._node = node
+        self._store = store
+        self._locks = locks
+
+    async def status(self, *, caller: Caller, timeout: float = 1.0) -> ClusterStatus:
+        """Works without a quorum. It names units and jobs, so it is not for remote clients."""
+        check(caller, Action.INSPECT)
+        read: list[Workloads | Finding] = []
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._read, caller, timeout, read)
+            status = await self._node.status(timeout=timeout)
+        (workloads,) = read
+        if not status.writable or any(each.code == "not-ready" for each in status.findings):
+            return status  # what this node has stored may be long out of date
+        if isinstance(workloads, Finding):
+            more = [workloads]
+        elif not any(workloads):
+            return status
+        else:
+            ahead_ms = sum(m.clock_ms or 0 for m in status.members if m.name == status.leader)
+            now_ms = int(self._node.core.wall_clock() * 1000) + ahead_ms
+            more = list(rules.findings(workloads, status, now_ms))
+        return msgspec.structs.replace(status, findings=ordered([*status.findings, *more]))
+
+    async def workloads(self, *, caller: Caller = DAEMON, timeout: float = 1.0) -> Workloads:
+        """As far as this node has applied the log. Raises CallFailed."""
+        with trio.move_on_after(timeout):
+            return await Reading(self._store, self._locks, caller, timeout).workloads()
+        raise NoQuorum("its state could not be read in time")
+
+    async def why_not_ready(
+        self, *, caller: Caller = DAEMON, timeout: float = 1.0
+    ) -> Finding | None:
+        """None if this node can serve a linearizable read."""
+        check(caller, Action.STATUS)
+        try:
+            await self._store.get(REBOOT, caller=DAEMON, timeout=timeout)
+        except CallFailed as error:
+            return self._not_ready(error, "raftctl doctor")
+        return None
+
+    async def _read(self, caller: Caller, timeout: float, into: list[Workloads | Finding]) -> None:
+        try:
+            into.append(await self.workloads(caller=caller, timeout=timeout))
+        except CallFailed as error:
+            into.append(self._not_ready(error, f"journalctl -e -u raftd@{self._node.name}"))
+
+    def _not_ready(self, error: CallFailed, command: str) -> Finding:
+        name = self._node.name
+        return finding("not-ready", name, f"cannot serve clients: {error}", command, name)

@@ -1,0 +1,77 @@
+"""`space` and `backups`: findings that the files of this host show.
+
+A file system may hang, so call them in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from raftd.findings import Finding, finding
+from raftd.quantities import duration, size
+
+ROOT = Path("/")
+AMPLE_BYTES = 2 << 30
+BACKUP_AGE_S = 50 * 3600
+"""Two days, with the timer's random delay."""
+BACKUP_TIME_S = 2 * 3600
+
+
+def space(name: str, directory: Path, used_bytes: int) -> list[Finding]:
+    return _until_error(_space(name, directory, used_bytes))
+
+
+def has_backups(name: str) -> bool:
+    return os.path.lexists(_timer(name))
+
+
+def backups(name: str, now: float) -> list[Finding]:
+    return _until_error(_backups(name, now))
+
+
+def _until_error(findings: Iterator[Finding]) -> list[Finding]:
+    found: list[Finding] = []
+    with suppress(OSError):
+        found.extend(findings)
+    return found
+
+
+def _timer(name: str) -> Path:
+    return ROOT / f"etc/systemd/system/timers.target.wants/raftd-backup@{name}.timer"
+
+
+def show_space(directory: Path) -> str:
+    return f"df -h {shlex.quote(str(directory))}"
+
+
+def _space(name: str, directory: Path, used_bytes: int) -> Iterator[Finding]:
+    """The next snapshot may need as much as the node uses now."""
+    disk = os.statvfs(directory)
+    free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+    wanted = max(used_bytes, min(total // 10, AMPLE_BYTES))
+    if total and free < wanted:
+        cause = f"its disk has {size(free)} of {size(total)} left: keep {size(wanted)} free"
+        yield finding("disk-low", name, cause, show_space(directory), name)
+
+
+def _backups(name: str, now: float) -> Iterator[Finding]:
+    unit, directory = f"raftd-backup@{name}", ROOT / "var/backups/raftd" / name
+    with suppress(FileNotFoundError):
+        age_s = now - (directory / ".failed").stat().st_mtime
+        cause = f"its last backup failed {duration(int(age_s * 1000))} ago"
+        yield finding("backup-failed", name, cause, f"journalctl -e -u {unit}", name)
+    enabled = _timer(name).lstat().st_mtime
+    newest = max((each.stat().st_mtime for each in directory.glob("*Z.db")), default=0.0)
+    if any(ROOT.glob("etc/systemd/system/raftd-backup@*.timer*")):  # it may have another schedule
+        started = (ROOT / f"var/lib/systemd/timers/stamp-{unit}.timer").stat().st_mtime
+        is_old = max(newest, enabled) + BACKUP_TIME_S < started < now - BACKUP_TIME_S
+    else:
+        is_old = now - max(newest, enabled) > BACKUP_AGE_S
+    if is_old:
+        age = duration(int((now - (newest or enabled)) * 1000))
+        cause = f"its backup timer has saved nothing for {age}"
+        yield finding("backup-old", name, cause, f"systemctl start {unit}", name)

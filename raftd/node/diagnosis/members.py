@@ -1,0 +1,181 @@
+"""`Diagnosis.findings`: what the reports of all members show when they are compared."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from raftd.findings import CLUSTER, Finding, finding, ordered
+from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport
+from raftd.quantities import duration
+from raftd.raft.configuration import Configuration
+from raftd.raft.state import Settings
+
+MAX_CLOCK_ERROR_MS = 500
+"""If a member's clock differs more from the others', there is a warning. Nothing depends on it."""
+_EXPLAIN_A_PROBLEM = {"state-diverged", "disk-full", "disk-stalled"}
+_EXPLAIN_A_LAG = {
+    *_EXPLAIN_A_PROBLEM,
+    *("member-down", "member-refused", "member-not-joined", "link-down"),
+}
+
+
+def wrong_clocks(reports: Mapping[str, NodeReport]) -> dict[str, str]:
+    """A sentence for each member whose clock differs from most others."""
+    clocks = sorted(report.time_ms for report in reports.values())
+    errors = {name: each.time_ms - clocks[(len(clocks) - 1) // 2] for name, each in reports.items()}
+    return {
+        name: f"its clock is {abs(ms) / 1000:.1f} s {'ahead of' if ms > 0 else 'behind'} the other"
+        " members': check it with timedatectl"
+        for name, ms in errors.items()
+        if abs(ms) > MAX_CLOCK_ERROR_MS
+    }
+
+
+class Diagnosis:
+    """`refused` are the members that others refuse; `refusing` those that refuse this node."""
+
+    def __init__(
+        self,
+        status: ClusterStatus,
+        reports: Mapping[str, NodeReport],
+        configuration: Configuration,
+        settings: Settings,
+        *,
+        refused: Collection[str],
+        refusing: Collection[str],
+    ) -> None:
+        self._status = status
+        self._reports = reports
+        self._vitals = {name: each.vitals for name, each in reports.items() if each.vitals}
+        self._configuration = configuration
+        self._refused = refused
+        self._refusing = refusing
+        self._moment_ms = settings.heartbeat_interval * 3000
+        self._silence_ms = settings.election_timeout[1] * 1500
+        """Within this time, a member without a leader asks for votes."""
+        self._leader = reports.get(status.leader or "")
+        followers = self._leader.peers if self._leader else ()
+        self._answered_ms = {each.name: each.last_contact_ms or 0 for each in followers}
+
+    def findings(self) -> tuple[Finding, ...]:
+        found = [each for vitals in self._vitals.values() for each in vitals.findings]
+        explained = {each.subject for each in found if each.code in _EXPLAIN_A_PROBLEM}
+        for member in self._status.members:
+            if member.name not in explained:
+                found += self._member(member)
+        found += [*self._quorum(), *self._differences()]
+        stopped = {each.subject for each in found if each.code in _EXPLAIN_A_LAG}
+        return ordered(f for f in found if f.code != "follower-behind" or f.subject not in stopped)
+
+    def _quorum(self) -> Iterator[Finding]:
+        status, reason = self._status, f"cannot write: {self._status.reason}"
+        working = [m for m in status.members if m.voter and m.reachable and not m.problem]
+        if status.writable:
+            # One or two voters never tolerate a failure. That is a choice, not a fault.
+            if not status.failures_tolerated and len(working) < status.voters:
+                cause = (
+                    f"one more failure stops it: a quorum needs {', '.join(status.must_not_stop)}"
+                )
+                is_needed = status.node in status.must_not_stop
+                yield finding("no-tolerance", CLUSTER, cause, "raftctl status", blocks=is_needed)
+            if self._reports[status.node].leader is None:
+                cause = f"cannot serve clients: it does not hear from the leader, {status.leader}"
+                yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
+        elif status.removed or not status.members:
+            yield finding("not-a-member", status.node, reason, _journal(status.node), status.node)
+        elif len(working) < status.quorum:
+            other = next((m.name for m in status.members if m.voter and not m.reachable), None)
+            yield finding("no-quorum", CLUSTER, reason, "raftctl doctor", other)
+        else:
+            drained = [each.name for each in working if each.drained]
+            may_lead = any(each.priority and not each.drained for each in working)
+            command = f"undrain {drained[0]}" if drained and not may_lead else "explain"
+            yield finding("no-leader", CLUSTER, reason, f"raftctl {command}")
+
+    def _member(self, member: MemberStatus) -> Iterator[Finding]:
+        name, problem = member.name, member.problem or ""
+        if not self._configuration.has_joined(name):
+            yield finding("member-not-joined", name, problem, f"raftctl members token {name}")
+        elif name in self._refused or (name == self._status.node and self._refusing):
+            yield finding("member-refused", name, problem, _journal(name), name)
+        elif not member.reachable:
+            if name not in self._refusing:
+                yield self._silent(member)
+        elif problem:
+            yield finding("member-problem", name, problem, _journal(name), name)
+        else:
+            yield from self._links_to(member)
+        report = self._reports.get(name)
+        if report and report.warning and not report.vitals:
+            yield finding("member-warning", name, report.warning, _journal(name), name)
+
+    def _silent(self, member: MemberStatus) -> Finding:
+        """If its messages still arrive somewhere, the member runs, and the network is at fault."""
+        name, asked = member.name, self._status.node
+        heard = {by: v.heard_ms[name] for by, v in self._vitals.items() if name in v.heard_ms}
+        leader = self._status.leader or ""
+        unanswered_ms = self._answered_ms.get(name, 0) - self._moment_ms
+        if heard.get(leader, self._silence_ms) < min(unanswered_ms, self._silence_ms):
+            return _link(leader, member, f"its messages reach {leader} (a one-way partition)")
+        for witness in sorted(heard, key=lambda each: each != asked):
+            if heard[witness] < self._moment_ms:
+                kind = "one-way" if witness == asked else "partial"
+                return _link(asked, member, f"its messages reach {witness} (a {kind} partition)")
+        cause = "does not answer"
+        if heard:
+            cause += f", last heard {duration(min(heard.values()))} ago"
+        why = member.problem or "the network drops its packets, or its host or process hangs"
+        return finding("member-down", name, f"{cause}: {why}", "raftctl doctor", name)
+
+    def _links_to(self, member: MemberStatus) -> Iterator[Finding]:
+        """Who cannot reach a member that answers this node."""
+        name, asked = member.name, self._status.node
+        failing = [by for by, vitals in self._vitals.items() if name in vitals.troubles]
+        if self._leader and self._answered_ms.get(name, 0) > self._silence_ms:
+            failing.insert(0, self._leader.name)
+        for other in failing:
+            if name == asked:
+                yield _link(other, member, f"its messages reach {other} (a one-way partition)")
+            elif other != asked:
+                yield _link(other, member, f"{asked} can (a partial partition)")
+
+    def _differences(self) -> Iterator[Finding]:
+        reports = self._reports
+        for name, cause in wrong_clocks(reports).items():
+            yield finding("clock-wrong", name, cause, "timedatectl", name)
+        if versions := _variety({name: each.version for name, each in reports.items()}):
+            oldest = min(reports.values(), key=lambda each: _numbers(each.version)).name
+            cause = f"raftd is {versions}: upgrade and restart the older nodes"
+            yield finding("versions-mixed", CLUSTER, cause, "apt policy raftd", oldest)
+        asked = self._status.node
+        for key in self._vitals[asked].limits:
+            values = {name: v.limits[key] for name, v in self._vitals.items() if key in v.limits}
+            if variety := _variety(values):
+                odd = min(sorted(values), key=lambda name: [*values.values()].count(values[name]))
+                cause = f"is {variety}: set one value, and restart the nodes that change"
+                yield finding("limits-mixed", key, cause, f"editor /etc/raftd/{odd}.toml", odd)
+
+
+def _link(source: str, member: MemberStatus, although: str) -> Finding:
+    cause = (
+        f"{source} cannot reach it at {member.address}, although {although}: check firewalls and"
+        " routes"
+    )
+    return finding("link-down", member.name, cause, "nft list ruleset", member.name)
+
+
+def _variety(values: Mapping[str, str]) -> str | None:
+    """Such as "1 on a, b and 2 on c". None if all members have the same value."""
+    groups: dict[str, list[str]] = {}
+    for name in sorted(values):
+        groups.setdefault(values[name], []).append(name)
+    parts = [f"{value} on {', '.join(names)}" for value, names in groups.items()]
+    return " and ".join(parts) if len(parts) > 1 else None
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(part) for part in version.split(".") if part.isdecimal()]
+
+
+def _journal(name: str) -> str:
+    return f"journalctl -e -u raftd@{name}"

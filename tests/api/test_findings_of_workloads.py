@@ -1,0 +1,116 @@
+"""The daemon judges the records that raftctl keeps about services, jobs and reboots."""
+
+import json
+import os
+
+import pytest
+import trio
+
+from raftctl import losses
+from raftctl.elect import candidates as states
+from raftctl.elect.candidates import AILING, HELD_SILENT, RUNS, UNFIT, WAITS
+from raftctl.elect.records import SERVICES
+from raftctl.reboot import turns
+from raftd.api.access import DAEMON, Caller
+from raftd.api.api import Api
+from raftd.api.diagnosis import rules
+from raftd.errors import NotPermitted
+from raftd.state_machine.kv.locks import key_of
+from tests.api.test_findings import found, health
+from tests.node.cluster import NOON, running
+
+pytestmark = pytest.mark.usefixtures("autojump_clock", "free_mib")
+BROKEN = f"{states.BROKEN}has failed"
+ROOT = {"caller": DAEMON, "timeout": 5}
+UNITS = {
+    # the states on n1, n2 and n3; the finding; whether it keeps n1 from rebooting
+    "fine": ((RUNS, WAITS), None, False),
+    "starting": ((WAITS, WAITS), None, False),
+    "part": ((f"{states.PART}fine",), None, False),
+    "abandoned": ((), "service-down", False),
+    "failed": ((BROKEN, BROKEN), "service-down", False),
+    "ailing": ((AILING, WAITS), "service-ailing", False),
+    "alone": ((RUNS,), "service-no-standby", True),
+    "unfit": ((RUNS, UNFIT, BROKEN), "service-no-standby", True),
+    "one-broken": ((RUNS, BROKEN, WAITS), "standby-broken", False),
+    "held": ((HELD_SILENT, WAITS), "service-held", True),
+}
+
+
+def later(cluster, seconds):
+    for host in cluster.hosts.values():
+        host.clock_error += seconds
+
+
+async def test_services(tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+        for unit, (said, _, _) in UNITS.items():
+            await cluster["n1"].put(SERVICES + unit, "{}")
+            for name, state in zip(cluster.names, said, strict=False):
+                api = Api(cluster[name].node, reload=bool)
+                lease = (await api.leases.grant(86_400_000, **ROOT)).id
+                key = key_of(f"{states.UNITS}{unit}".encode(), lease)
+                await api.store.put(key, state.encode(), lease, **ROOT)
+        await trio.sleep(1)
+        expected = {(code, unit): blocks for unit, (_, code, blocks) in UNITS.items() if code}
+        assert {key: f.blocks_reboot for key, f in (await found(cluster["n1"])).items()} == expected
+        assert not any(each.blocks_reboot for each in (await found(cluster["n2"])).values())
+        later(cluster, 100)
+        await cluster.crash("n2")
+        await trio.sleep(6)
+        seen = await found(cluster["n1"])
+        assert seen.keys() >= {("service-down", "starting"), ("service-no-standby", "fine")}
+        with pytest.raises(NotPermitted):
+            await health(cluster["n1"]).status(caller=Caller.remote("patroni"))
+
+
+async def test_jobs(tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+
+        async def record(node, job, **fields):
+            await cluster[node].put(f"raftd/jobs/{job}", json.dumps({"every_ms": 10**6} | fields))
+
+        gone = losses.this_process().replace(f":{os.getpid()}", f":{2**22 + 1}")
+        await record(
+            "n1", "fine", result="success", started_ms=int((NOON + trio.current_time()) * 1000)
+        )
+        await record(
+            "n2",
+            "failed",
+            result="exit status 1",
+            started_ms=int((NOON + trio.current_time()) * 1000),
+        )
+        await record("n1", "runs", process=losses.this_process())
+        await record("n1", "killed", process=gone)
+        await record("n2", "it's rebooted", boot="a")
+        await cluster["n2"].put(f"{losses.BOOTS}n2", "b")
+        await record("n2", "newer", boot="c")
+        await record("n3", "silent")
+        await cluster["n1"].put("raftd/jobs/junk", "[" * 5000)
+        seen = await found(cluster["n1"])
+        assert list(seen) == [
+            *(("job-failed", job) for job in ("failed", "junk")),
+            *(("job-lost", job) for job in ("it's rebooted", "killed")),
+        ]
+        assert seen["job-failed", "failed"].host == "n2"
+        assert seen["job-lost", "it's rebooted"].command.endswith("""it'"'"'s rebooted'""")
+        await cluster.crash("n3")
+        await trio.sleep(25)
+        later(cluster, 2000)
+        assert (await found(cluster["n1"])).keys() >= {
+            ("job-lost", "silent"),
+            ("job-overdue", "fine"),
+        }
+
+
+async def test_a_stuck_reboot_blocks_the_others(tmp_path):
+    assert (rules.REBOOT_MS, rules.SILENCE_MS) == (turns.MOST_MS, losses.SILENCE_MS)
+    async with running(tmp_path) as cluster:
+        await cluster["n1"].put(turns.KEY, '{"node": "n2", "boot": "a", "drained": false}')
+        await trio.sleep(1)
+        assert await found(cluster["n1"]) == {}
+        later(cluster, 1801)
+        for name, host in cluster.hosts.items():
+            assert (await found(host))["reboot-stuck", "n2"].blocks_reboot == (name != "n2")
