@@ -22,6 +22,8 @@ _COMMANDS = {
     "members": "raftctl.commands.members:members",
     "clients": "raftctl.commands.clients:clients",
     "leader": "raftctl.commands.leader:leader",
+    "explain": "raftctl.commands.explain:explain",
+    "events": "raftctl.commands.events:events",
     "drain": "raftctl.commands.drain:drain",
     "undrain": "raftctl.commands.drain:undrain",
     "reboot": "raftctl.commands.reboot:reboot",

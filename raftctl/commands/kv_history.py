@@ -62,7 +62,7 @@ def history(
     prefix = prefix or name.endswith(b"/")
     parameters = {"key": encoding.wire(name), "prefix": prefix}
     shown = 0
-    for events in _pages(session, parameters, _DEFAULT_COUNT if count is None else count):
+    for events in pages(session, parameters, _DEFAULT_COUNT if count is None else count):
         before = [_replaced(session, event) if patch else None for event in events]
         if session.json:
             for event, item in zip(events, before, strict=True):
@@ -134,7 +134,7 @@ def _reverted(session: Session, revision: int, *, changed: bool) -> None:
         session.printer.lines([f"revision {revision} ({outcome})"])
 
 
-def _pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[list[Event]]:
+def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[list[Event]]:
     """The newest `count` changes, page by page."""
     before: int | None = None
     while count > 0:

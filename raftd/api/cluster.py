@@ -11,6 +11,7 @@ from raftd.errors import Refused
 from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
+from raftd.node.events.event import Record
 from raftd.node.node import Node
 
 
@@ -28,6 +29,10 @@ class Cluster:
     async def status(self, *, caller: Caller, timeout: float) -> ClusterStatus:
         check(caller, Action.STATUS)
         return await self._node.status(timeout=timeout)
+
+    async def events(self, *, caller: Caller, timeout: float) -> list[Record]:
+        check(caller, Action.INSPECT)
+        return await self._node.events(timeout)
 
     async def transfer_leadership(self, name: str | None, *, caller: Caller, timeout: float) -> str:
         """Returns the new leader's name."""

@@ -27,6 +27,7 @@ from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.daemon import etcd_port, formats, own_keys, process
 from raftd.daemon.fatal import cause_of, explain
+from raftd.daemon.recording import Recording, recording
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.errors import Refused
 from raftd.exit_status import ExitStatus
@@ -75,9 +76,9 @@ def run(config: Config) -> int:
         own = _credentials(config)
         disk, store = _open(config, own_keys.initial(keys))
         try:
-            with closing(store):
+            with closing(store), recording() as record:
                 process.settle_memory()
-                trio.run(_run, config, disk, store, own, keys)
+                trio.run(_run, config, disk, store, own, keys, record)
             clean = True
         finally:
             _close_disk(disk, clean=clean)
@@ -136,7 +137,12 @@ def _credentials(config: Config) -> Credentials | None:
 
 
 async def _run(
-    config: Config, disk: Disk, store: SqliteState, own: Credentials | None, keys: KeyStore
+    config: Config,
+    disk: Disk,
+    store: SqliteState,
+    own: Credentials | None,
+    keys: KeyStore,
+    record: Recording,
 ) -> None:
     async with Scheduler().open() as scheduler:
         transport = _transport(scheduler, config, own, keys)
@@ -152,6 +158,7 @@ async def _run(
             warnings=transport.warnings,
             keys=keys,
         )
+        record.start(node)
         manager = ServiceManager()
         reload = _Reload(config, manager, transport)
         try:
@@ -239,6 +246,7 @@ async def _serve(
         await _until_stopped(reload, signals)
         patience = config.election_timeout_ms[1] / 1000
         manager.stopping(patience)
+        node.recorder.stopping()
         log.info("%s stops", config.name, extra=journal.fields("node-stopped"))
         await api.leases.keep_before_stopping()
         await node.hand_over(timeout=patience)

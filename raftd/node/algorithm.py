@@ -13,7 +13,12 @@ import trio
 
 from raftd.raft.changes import Change
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.messages import InstallSnapshotRequest, Message
+from raftd.raft.messages import (
+    InstallSnapshotRequest,
+    Message,
+    RequestVoteRequest,
+    TimeoutNowRequest,
+)
 from raftd.raft.raft import Raft
 from raftd.raft.state import SnapshotMetadata
 from raftd.raft.update import Update
@@ -30,12 +35,20 @@ class Algorithm:
         self.state: View = raft.state
         self.act: Call = bool
         """It is called when something has changed. The loop sets it once, at the start."""
+        self.handed_over_term = -1
+        """The last term whose leader is known to have asked another node to take over."""
+        self.transfer_reason = ""
+        """Why this node has last begun a transfer, for raftd.node.events."""
 
     def changed(self) -> None:
         """Make the loop act at the end of this turn."""
         self._scheduler.soon(self.act)
 
     def receive(self, sender: str, message: Message) -> None:
+        if type(message) is TimeoutNowRequest:
+            self.handed_over_term = message.term
+        elif type(message) is RequestVoteRequest and message.leadership_transfer:
+            self.handed_over_term = message.term - 1
         self._raft.receive(trio.current_time(), sender, message)
         self.changed()
 
@@ -74,9 +87,10 @@ class Algorithm:
         self.changed()
         return ticket
 
-    def transfer_leadership(self, target: str | None) -> str:
+    def transfer_leadership(self, target: str | None, reason: str = "transfer") -> str:
         """Raises NotLeader, Busy, TransferRefused."""
         target = self._raft.transfer_leadership(trio.current_time(), target)
+        self.transfer_reason = reason
         self.changed()
         return target
 

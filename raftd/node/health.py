@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
+from collections.abc import Callable
 
 import trio
 
@@ -42,6 +43,7 @@ class Health:
         client."""
         self._log_event = self._state_event = ""
         self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
+        self.on_change: Callable[[], object] = bool
 
     def save_ended(self) -> None:
         if self.save_began is not None:
@@ -113,3 +115,4 @@ class Health:
         """Tell the algorithm whether this node may lead."""
         is_well = self.problem is None and self.wrong_state is None
         self._raft.set_may_lead(is_well and self.rank > 0)
+        self.on_change()

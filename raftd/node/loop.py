@@ -16,6 +16,7 @@ from raftd.journal import events
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.core import Core
+from raftd.node.events.recorder import Recorder
 from raftd.node.peers.contacts import Contacts
 from raftd.node.peers.exchange import Exchange
 from raftd.node.requests.reads import Reads
@@ -49,6 +50,7 @@ class Loop:
         reads: Reads,
         snapshots: Snapshots,
         contacts: Contacts,
+        recorder: Recorder,
     ) -> None:
         self._core = core
         self._raft = core.raft
@@ -60,6 +62,7 @@ class Loop:
         self._reads = reads
         self._snapshots = snapshots
         self._contacts = contacts
+        self._recorder = recorder
         self._view: tuple[object, ...] = ()
         self._deadline = math.inf
         """When the algorithm wants to be called, in trio's seconds."""
@@ -138,9 +141,12 @@ class Loop:
         if view == self._view:
             return
         if view[:4] != self._view[:4]:
+            self._recorder.roles_changed()
             self._writes.leader_changed()
             self._reads.leader_changed()
             self._core.roles_changed.unpark_all()
+        if self._recorder.awaits_commit:
+            self._recorder.progressed()
         self._view = view
         self._core.progressed.unpark_all()
 

@@ -39,6 +39,9 @@ from raftd.node.applying.snapshots import Snapshots
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.core import Core, NodeSettings
 from raftd.node.diagnosis.examination import Examination, Warnings
+from raftd.node.events.event import Record
+from raftd.node.events.gathering import Gathering
+from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.keys import Keys
@@ -110,6 +113,8 @@ class Node:
         )
         self.peers = Peers(core, network, keys or KeyStore(disk.path))
         self._contacts = Contacts(core, self.peers, addresses or {})
+        self.recorder = Recorder(core, self.peers)
+        self._events = Gathering(core.state, self.peers, self.recorder)
 
         self._upkeep = Upkeep(core)
         self.applier = Applier(core, self._upkeep)
@@ -124,7 +129,11 @@ class Node:
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
         examination = Examination(
-            core, self.peers, self.log_view, (warnings, self.keys.warnings), lambda _: 0
+            core,
+            self.peers,
+            self.log_view,
+            (warnings, self.keys.warnings),
+            self.recorder.unplanned_elections,
         )
         self.status_view = Status(core, self.applier, self.peers, examination)
         self.leadership = Leadership(core, self.peers)
@@ -141,6 +150,7 @@ class Node:
             self.leadership,
             self.members,
             self.reseeding,
+            self._events,
         )
         self.exchange = Exchange(core, self.peers, self.snapshots, answers)
         self._loop = Loop(
@@ -152,6 +162,7 @@ class Node:
             self.reads,
             self.snapshots,
             self._contacts,
+            self.recorder,
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -264,6 +275,9 @@ class Node:
 
     async def status(self, *, timeout: float) -> ClusterStatus:
         return await self.status_view.cluster(timeout=timeout)
+
+    async def events(self, timeout: float) -> list[Record]:
+        return await self._events.records(timeout)
 
     def report(self) -> NodeReport:
         return self.status_view.report()

@@ -5,6 +5,7 @@
     peers        a document: PeersDocument
     standing     a document: Standing; missing until it has something to say
     keys         raftd.node.keys.keyring; only if the members have their own keys
+    events       raftd.node.events.file; it may be missing or damaged
     hard-state   raftd.storage.hard_state
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots

@@ -99,15 +99,17 @@ class TransferResponse(msgspec.Struct, frozen=True, tag="transfer!"):
 
 
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
-    """Ask a node for a report about itself. raftd 0.1 ignores `vitals`."""
+    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores the fields."""
 
     vitals: bool = False
+    events: bool = False
 
 
-class ReportResponse(msgspec.Struct, frozen=True, tag="report!"):
-    """`report` is a raftd.node.admin.reports.NodeReport in msgpack."""
+class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):
+    """`report` is a raftd.node.admin.reports.NodeReport in msgpack, `events` a list of Event."""
 
     report: bytes
+    events: bytes = b""
 
 
 class FetchRequest(msgspec.Struct, frozen=True, tag="fetch?"):

@@ -201,6 +201,10 @@ class FakeNode:
     def shared_settings(self) -> dict[str, object]:
         return {"election_timeout_ms": [300, 600]}
 
+    async def events(self, timeout: float) -> list[object]:
+        self.timeouts.append(timeout)
+        return []
+
     async def status(self, *, timeout: float) -> ClusterStatus:
         self.timeouts.append(timeout)
         await self._checkpoint()

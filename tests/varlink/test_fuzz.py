@@ -33,7 +33,17 @@ METHODS = {
     for name in protocol.INTERFACES
     for method in idl.parse(protocol.interface_text(name)).methods.values()
 }
-HARMLESS = {"GetVersion", "GetStatus", "GetLogInfo", "GetInfo", "Range", "Reload", "List", "Locks"}
+HARMLESS = {
+    "GetEvents",
+    "GetVersion",
+    "GetStatus",
+    "GetLogInfo",
+    "GetInfo",
+    "Range",
+    "Reload",
+    "List",
+    "Locks",
+}
 
 
 def exchange(data: bytes, *, pieces: int = 1) -> list[Message]:

@@ -106,7 +106,7 @@ class Leadership:
         log.info("%s has a higher priority than %s: handing leadership over", name, own)
         try:
             await transfers.hand_over(
-                self._core, name, self._core.settings.raft.election_timeout[1]
+                self._core, name, self._core.settings.raft.election_timeout[1], "priority"
             )
         except CallFailed as error:
             log.info("%s remains the leader: %s", own, error)

@@ -170,7 +170,7 @@ class Members:
             # The others cannot ask this node for anything until it listens at its new address.
             with suppress(CallFailed):
                 timeout = self._core.settings.raft.election_timeout[1]
-                await transfers.hand_over(self._core, None, timeout)
+                await transfers.hand_over(self._core, None, timeout, "new-address")
         return self._done(report, change, index)
 
     def _assess(self, change: Change) -> ChangeReport:

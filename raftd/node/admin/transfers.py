@@ -10,14 +10,16 @@ from raftd.raft.raft import Busy, NotLeader, TransferRefused
 from raftd.raft.state import Role
 
 
-async def hand_over(core: Core, target: str | None, timeout: float) -> str:
+async def hand_over(
+    core: Core, target: str | None, timeout: float, reason: str = "transfer"
+) -> str:
     """Hand leadership to `target`, or to the member that is best prepared. Returns the new leader's
     name. Raises Refused, OutcomeUnknown."""
     state = core.state
     if target == state.name:
         return target
     try:
-        target = core.raft.transfer_leadership(target)
+        target = core.raft.transfer_leadership(target, reason)
     except (NotLeader, Busy, TransferRefused) as error:
         raise Refused(str(error)) from error
     with trio.move_on_after(timeout) as waited:

@@ -8,6 +8,7 @@ from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.members import Members
 from raftd.node.admin.reseeding import Reseeding
 from raftd.node.admin.status import Status
+from raftd.node.events.gathering import Gathering
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
@@ -36,6 +37,7 @@ class Answers:
         leadership: Leadership,
         members: Members,
         reseeding: Reseeding,
+        events: Gathering,
     ) -> None:
         self._forwarding = forwarding
         self._reads = reads
@@ -44,6 +46,7 @@ class Answers:
         self._leadership = leadership
         self._members = members
         self._reseeding = reseeding
+        self._events = events
 
     def answer(self, sender: str, message: ClientMessage) -> Promise[Any]:
         """Return the answer, or `None` if the message is not a request. Fails with an error for the
@@ -59,7 +62,9 @@ class Answers:
             case AgeRequest():
                 promise = self._leases.handle_age(message)
             case ReportRequest():
-                promise = self._status.handle_report(message)
+                promise = (
+                    self._events.handle() if message.events else self._status.handle_report(message)
+                )
             case TransferRequest():
                 promise = self._leadership.handle_transfer(message)
             case DrainRequest():

@@ -24,6 +24,10 @@ class NodeCalls(MembersAndClients):
     def get_version(self, _: Call) -> Reply:
         return {"version": __version__, "node": self._cluster.name}
 
+    async def get_events(self, call: Call, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
+        return {"records": await self._cluster.events(caller=call.caller, timeout=timeout)}
+
     async def transfer_leadership(
         self, call: Call, name: str | None, timeout_ms: int | None
     ) -> Reply:

@@ -1,0 +1,81 @@
+"""`raftctl events`: changes of leader, moves of services, restarts and trouble with disks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import click
+
+from raftctl import table
+from raftctl.explain import leaders, moves, records
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftctl.text import clean
+from raftctl.units import moment
+from raftd.quantities import duration_s
+
+_EXAMPLES = """
+raftctl events --since 7d
+raftctl events -o json | jq 'select(.kind == "leader")'
+"""
+
+
+class _Line(NamedTuple):
+    time_ms: int
+    kind: str
+    node: str | None
+    text: str
+    term: int | None = None
+    code: str | None = None
+    unit: str | None = None
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option("--since", metavar="DURATION", help="Only events of this last time: 90min, 7d.")
+@pass_session
+def events(session: Session, since: str | None) -> None:
+    """List changes of leader, moves of services and restarts.
+
+    The oldest event comes first. The list needs no quorum, and standard error names the members
+    whose events are missing. `raftctl explain` tells more about a term or a unit.
+    """
+    try:
+        first_ms = 0 if since is None else (time.time() - duration_s(since)) * 1000
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--since") from None
+    found = records.fetch(session)
+    gaps = [f"the events of {node} are missing: it {why}" for node, why in found.missing.items()]
+    lines = list(_of_nodes(found))
+    try:
+        for move in moves.moves(session):
+            text = f"{move.unit} {move.way}: {move.reason}"
+            lines.append(_Line(move.time_ms, "unit", move.node, text, unit=move.unit))
+    except Failure as failure:
+        gaps.append(f"the moves of services are missing: {failure}")
+    lines = sorted((each for each in lines if each.time_ms >= first_ms), key=lambda each: each[0])
+    printer = session.printer
+    if session.json:
+        for line in lines:
+            printer.json(line._asdict())
+    elif lines:
+        pairs = [(moment(each.time_ms), table.Cell(each.text)) for each in lines]
+        printer.lines(table.fields(pairs, printer.columns, printer.paint))
+    else:
+        printer.lines(["no events are recorded for this time"])
+    printer.flush()
+    for gap in gaps:
+        click.echo(f"raftctl: {clean(gap)}", err=True)
+
+
+def _of_nodes(found: records.Records) -> Iterator[_Line]:
+    for event in found:
+        if text := records.sentence(event):
+            code = event.reason or None
+            yield _Line(event.time_ms, event.kind, event.node, text, event.term, code)
+    for change in leaders.changes(found):
+        what = f"{change.leader} leads in term {change.term}" if change.leader else "no leader"
+        text = f"{what}: {change.cause.text}"
+        yield _Line(change.time_ms, "leader", change.leader, text, change.term, change.cause.code)

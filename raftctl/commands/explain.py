@@ -1,0 +1,104 @@
+"""`raftctl explain`: why the leader changed, or why a service moved."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftctl import table
+from raftctl.completion import complete_units
+from raftctl.elect.unit import elected_name
+from raftctl.exit_codes import ExitCode
+from raftctl.explain import leaders, records
+from raftctl.explain.services import explain_unit
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftctl.units import duration, moment
+
+_EXAMPLES = """
+raftctl explain           the last change of leader
+raftctl explain 42        the election of term 42
+raftctl explain nginx     the last move of nginx.service
+"""
+Facts = list[tuple[str, str | None]]
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("what", metavar="[TERM|UNIT]", required=False, shell_complete=complete_units)
+@pass_session
+def explain(session: Session, what: str | None) -> None:
+    """Say why the leader changed, or why a service moved.
+
+    The answer comes from the records of all members that answer, and needs no quorum. It says what
+    is not known. `raftctl events` lists the terms. Ends with 5 if nothing is known of TERM or UNIT.
+    """
+    if what is None or (what.isdecimal() and len(what) <= 20):
+        found = _explain_term(session, None if what is None else int(what))
+        facts = _term_facts(found)
+    else:
+        found = explain_unit(session, elected_name(what))
+        facts = _unit_facts(found)
+    printer = session.printer
+    if session.json:
+        printer.json(found)
+        return
+    facts += [("Seen", line) for line in found["evidence"]]
+    facts += [("Missing", f"{node} {why}") for node, why in found.get("missing", {}).items()]
+    facts += [("Not known", found["unknown"]), ("Next", found["remedy"])]
+    pairs = [(title, table.Cell(text)) for title, text in facts if text]
+    printer.lines(table.fields(pairs, printer.columns, printer.paint))
+
+
+def _explain_term(session: Session, term: int | None) -> dict[str, Any]:
+    found = records.fetch(session)
+    changes = leaders.changes(found)
+    wanted = [each for each in changes if term in {None, each.term}]
+    if not wanted:
+        sentence = "no node that answers has recorded a leader"
+        if changes:
+            sentence += f" of term {term}: `raftctl events` lists the terms that had one"
+        else:
+            sentence += ": see `raftctl status`"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    cause = wanted[-1].cause
+    return wanted[-1]._asdict() | {
+        "cause": cause.text,
+        "code": cause.code,
+        "nodes": cause.nodes,
+        "unknown": cause.unknown or None,
+        "remedy": cause.remedy or None,
+        "missing": found.missing,
+    }
+
+
+def _term_facts(found: dict[str, Any]) -> Facts:
+    when = moment(found["time_ms"])
+    leader, outage = f"none known since {when}", None
+    if found["leader"]:
+        leader = f"{found['leader']} in term {found['term']}, elected {when}"
+    if (outage_ms := found["no_writes_ms"]) is not None:
+        outage = f"for about {f'{outage_ms} ms' if outage_ms < 1000 else duration(outage_ms)}"
+    elif found["leader"] and found["previous"]:
+        outage = "not known for how long: too few nodes saw both the beginning and the end"
+    before = found["previous"] and f"{found['previous']} in term {found['previous_term']}"
+    return [
+        ("Leader", leader),
+        ("Before", before),
+        ("Cause", found["cause"]),
+        ("No writes", outage),
+    ]
+
+
+def _unit_facts(found: dict[str, Any]) -> Facts:
+    where = f"runs on {found['runs_on']}" if found["runs_on"] else "is not reported as running"
+    move = f"{found['move']}, {moment(found['time_ms'])}" if found["move"] else "none is recorded"
+    cause, down_ms = found["cause"], found["down_ms"]
+    return [
+        ("Unit", f"{found['unit']} {where}"),
+        ("Last move", move),
+        ("Cause", f"on {found['previous']}: {cause}" if found["previous"] else cause),
+        ("Down", None if down_ms is None else f"for at least {duration(down_ms)}"),
+        ("Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in found["hosts"])),
+    ]

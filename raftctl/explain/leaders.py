@@ -1,0 +1,97 @@
+"""`changes`: the changes of leader that the records show, oldest first.
+
+Records are joined by term, and each duration comes from one node's monotonic clock. So a wrong
+clock changes only the times that are shown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftctl.explain.causes import Cause, cause_of
+from raftctl.explain.records import Event, Records, sentence
+from raftctl.units import duration, moment
+
+
+class Change(NamedTuple):
+    """Without `leader`, no node that answers knows a successor of `previous`."""
+
+    term: int | None
+    leader: str | None
+    time_ms: int
+    previous: str | None
+    previous_term: int | None
+    cause: Cause
+    no_writes_ms: int | None = None
+    evidence: tuple[str, ...] = ()
+
+
+def changes(records: Records) -> list[Change]:
+    leaders = {each.previous_term: each.previous for each in records if each.previous}
+    leaders |= {each.term: each.leader for each in records if each.leader}
+    found, last = [], 0
+    for term in sorted(leaders):
+        if seen := records.find(term, "leader"):
+            found.append(_change(records, seen, leaders.get(last), last))
+        last = term
+    if last and (end := _without_successor(records, leaders[last], last)):
+        cause = cause_of(records, leaders[last], last)
+        evidence = tuple(_evidence(records, last))
+        if cause.code == "silent":
+            text = f"no node that answers hears the leader {leaders[last]}"
+            unknown = f"whether it failed, or still leads while {end.node} is partitioned"
+            cause = cause._replace(nodes=(), text=text, unknown=unknown)
+        found.append(Change(None, None, end.time_ms, leaders[last], last, cause, None, evidence))
+    return found
+
+
+def _change(records: Records, seen: list[Event], previous: str | None, last: int) -> Change:
+    # A node that was away learns of a leader late, so the leader's own time is the best.
+    first = min(seen, key=lambda each: (each.node != each.leader, each.time_ms))
+    term, leader = first.term, first.leader
+    if previous is None:
+        cause = Cause("unknown", (), "not recorded", unknown="the records begin with this term")
+        if term == 1 or records.find(0, "started", node=leader):
+            cause = Cause("first", (), "the cluster elected its first leader")
+        return Change(term, leader, first.time_ms, None, None, cause)
+    cause = cause_of(records, previous, last)
+    if term > last + 1 and records.missing:
+        gap = f"whether there was a leader between terms {last} and {term}"
+        cause = cause._replace(unknown="; ".join(filter(None, (cause.unknown, gap))))
+    # A node that was away has measured its own absence, so the shortest measurement is the best.
+    # One follower's alone says too little.
+    measured = {each.node: each.duration_ms for each in records.find(term, "committed")}
+    is_known = (
+        len(measured) > 1
+        or leader in measured
+        or (cause.code == "no-quorum" and previous in measured)
+    )
+    no_writes_ms = min(measured.values()) if is_known else None
+    evidence = tuple(_evidence(records, last))
+    return Change(term, leader, first.time_ms, previous, last, cause, no_writes_ms, evidence)
+
+
+def _without_successor(records: Records, leader: str, term: int) -> Event | None:
+    if leader in records.events:
+        return records.ending(leader, term)
+    followers = dict.fromkeys(each.node for each in records.find(term, "leader"))
+    ends = [records.ending(node, term) for node in followers]
+    return ends[0] if ends and all(ends) else None
+
+
+def _evidence(records: Records, term: int) -> Iterator[str]:
+    for node in sorted(records.events):
+        end = records.ending(node, term)
+        if end is None:
+            continue
+        long = duration(end.duration_ms)
+        if text := sentence(end):
+            yield f"{moment(end.time_ms)} {text}"
+        elif end.reason.startswith("disk"):
+            yield f"{node} stepped down; its own clients had to wait for its disk"
+        elif end.reason == "no-quorum":
+            yield f"{node} stepped down after {long} without an answer from a majority"
+        elif end.kind == "leader-lost" and end.reason != "transfer" and end.duration_ms:
+            trouble = f" ({end.text})" if end.text else ""
+            yield f"{node} got no heartbeat from {end.leader} for {long}{trouble}"

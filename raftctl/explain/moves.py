@@ -1,0 +1,89 @@
+"""`moves`: where elected units ran and why they moved, from the history of their keys.
+
+All reads are stale, so they work without a quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple
+
+from raftctl import encoding
+from raftctl.commands.kv_history import pages
+from raftctl.elect import records
+from raftctl.elect.candidates import UNITS, Candidate
+from raftctl.elect.records import SERVICES
+from raftctl.session import Session
+
+if TYPE_CHECKING:
+    from raftctl.answers import Event
+
+_ALL = 1 << 62
+_CLAIMS = 1000
+"""So many changes of a unit's lock are searched."""
+
+
+class Move(NamedTuple):
+    """`unit` left `previous` and runs on `node`. Either may be None. `down_ms` is the time from the
+    recorded stop to the start. `since` and `revision` are those of the last start and of this."""
+
+    unit: str
+    node: str | None
+    previous: str | None
+    reason: str
+    time_ms: int
+    down_ms: int | None
+    since: int
+    revision: int
+
+    @property
+    def way(self) -> str:
+        if self.node is None:
+            return f"stopped on {self.previous}"
+        if self.previous in {None, self.node}:
+            return f"{'restarted' if self.previous else 'started'} on {self.node}"
+        return f"moved from {self.previous} to {self.node}"
+
+
+def moves(session: Session, unit: str = "") -> list[Move]:
+    """Those of one unit or of all, oldest first. Raises Failure."""
+    found: dict[int, Move] = {}
+    last: dict[str, Move] = {}
+    for event in reversed(list(_history(session, SERVICES + unit, prefix=not unit))):
+        name = _text(event["key"]).removeprefix(SERVICES)
+        before = last.pop(name, None)
+        record = records.decode(records.Move(), _text(event.get("value")))
+        if not record.node and not record.before:
+            continue
+        time_ms, revision = event["time_ms"], event["revision"]
+        down_ms, since = None, before.revision if before else 0
+        if before is not None and before.node is None and record.node:
+            found.pop(before.revision, None)
+            down_ms, since = max(0, time_ms - before.time_ms), before.since
+        node, previous = record.node or None, record.before or None
+        move = Move(name, node, previous, record.reason, time_ms, down_ms, since, revision)
+        found[revision] = last[name] = move
+    return list(found.values())
+
+
+def failures(session: Session, unit: str, since: int) -> dict[str, str]:
+    """The last failure that each host has reported after the revision `since`."""
+    found: dict[str, str] = {}
+    for event in islice(_history(session, f"{UNITS}{unit}/", prefix=True), _CLAIMS):
+        if event["revision"] <= since:
+            break
+        state = _text(event.get("value"))
+        if state and Candidate(event["node"], 0, state, 0).has_failed:
+            found.setdefault(event["node"], state)
+    return found
+
+
+def _history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:
+    parameters = {"key": encoding.wire(key.encode()), "prefix": prefix, "stale": True}
+    for page in pages(session, parameters, _ALL):
+        yield from page
+
+
+def _text(data: str | None) -> str:
+    return encoding.from_wire(data or "").decode(errors="replace")

@@ -1,0 +1,101 @@
+"""`fetch`: the events that the members have recorded. io.raftd.Node.varlink explains them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from raftctl.session import Session
+from raftctl.units import duration
+from raftd.client.protocol import NODE
+
+_TIMEOUT_MS = 2000
+_STARTS = {
+    "first": " with a new data directory",
+    "killed": " after its process had ended without a clean stop",
+    "host-reset": " after its host had gone down without stopping it",
+    "unclean": " without a clean stop before",
+}
+_DISKS = {"disk-full": "is full", "disk-slow": "does not finish a write"}
+
+
+class Event(NamedTuple):
+    node: str
+    kind: str
+    time_ms: int
+    term: int
+    leader: str = ""
+    previous: str = ""
+    previous_term: int = 0
+    reason: str = ""
+    text: str = ""
+    silent: Sequence[str] = ()
+    duration_ms: int = 0
+    paused_ms: int = 0
+
+
+class Records:
+    """`events` by node, oldest first. `missing` says why a member has none."""
+
+    def __init__(self, answer: Iterable[Mapping[str, Any]]) -> None:
+        self.events: dict[str, list[Event]] = {}
+        self.missing: dict[str, str] = {}
+        self._by_term: dict[int, list[Event]] = {}
+        for record in answer:
+            node = record["node"]
+            if record.get("missing"):
+                self.missing[node] = record["missing"]
+                continue
+            self.events[node] = [
+                Event(node, **{key: each[key] for key in Event._fields if key in each})
+                for each in record["events"]
+            ]
+        for event in self:
+            self._by_term.setdefault(event.term, []).append(event)
+
+    def __iter__(self) -> Iterator[Event]:
+        for events in self.events.values():
+            yield from events
+
+    def find(self, term: int, *kinds: str, node: str | None = None) -> list[Event]:
+        found = self._by_term.get(term, ())
+        return [each for each in found if each.kind in kinds and node in {None, each.node}]
+
+    def after(self, event: Event) -> list[Event]:
+        """What the same node recorded later."""
+        own = self.events[event.node]
+        return own[own.index(event) + 1 :]
+
+    def ending(self, node: str, term: int) -> Event | None:
+        """The event with which `node` stopped following or being the leader of `term`, for good."""
+        found, follows = None, False
+        for each in self._by_term.get(term, ()):
+            if each.node != node:
+                continue
+            if each.kind in {"leader", "leader-found"}:
+                found, follows = None, True
+            elif follows and each.kind not in {"committed", "disk-problem", "disk-recovered"}:
+                found, follows = each, False
+        return found
+
+
+def fetch(session: Session) -> Records:
+    """Raises Failure."""
+    timeout_ms = _TIMEOUT_MS if session.timeout is None else session.timeout_ms
+    return Records(session.call(f"{NODE}.GetEvents", {"timeout_ms": timeout_ms})["records"])
+
+
+def sentence(event: Event) -> str | None:
+    """What happened to a node itself. None for the steps of an election."""
+    node, long = event.node, duration(event.duration_ms)
+    trouble = _DISKS.get(event.reason, "accepts no writes")
+    if event.reason == "disk-slow" and event.paused_ms:
+        return f"{node} did not run for {duration(event.paused_ms)}, during a write"
+    return {
+        "started": f"raftd started on {node}{_STARTS.get(event.reason, '')}",
+        "stopping": f"raftd on {node} was told to stop",
+        "failed": f"raftd on {node} ended with an error: {event.text}",
+        "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
+        "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
+        "leader-found": f"{node} hears the leader {event.leader} again, after {long}",
+    }.get(event.kind)

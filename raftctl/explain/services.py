@@ -1,0 +1,70 @@
+"""`explain_unit`: why an elected unit moved last, and how it is now, as the JSON of the command."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Any
+
+from raftctl.elect import survey
+from raftctl.elect.candidates import RUNS
+from raftctl.exit_codes import ExitCode
+from raftctl.explain import leaders, moves, records
+from raftctl.failure import Failure
+from raftctl.session import Session
+from raftctl.units import moment
+
+_NEAR_MS = 300_000
+_MAX_NEAR = 5
+
+
+def explain_unit(session: Session, unit: str) -> dict[str, Any]:
+    """Raises Failure."""
+    known = moves.moves(session, unit)
+    hosts = survey.units(session, stale=True).get(unit, [])
+    if not known and not hosts:
+        sentence = f"nothing is known of {unit}: `raftctl units` lists the elected units"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    move = known[-1] if known else None
+    runs_on = hosts[0].node if hosts and hosts[0].state.startswith(RUNS) else None
+    failed = moves.failures(session, unit, move.since if move else 0)
+    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
+    suspects, unknown = set(failed), None
+    if move is not None and move.node and not (hosts and hosts[0].node == move.node):
+        unknown = f"why {move.node} has lost the lock since: its agent recorded no reason"
+        suspects.add(move.node)
+        evidence += _of_node(session, move.node, move.time_ms, 1 << 62)
+    elif move is not None and move.node and move.previous and move.since and move.down_ms is None:
+        unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
+        suspects.add(move.previous)
+        around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
+        evidence += _of_node(session, move.previous, *around)
+    elif move is None and runs_on:
+        unknown = f"how it came to {runs_on}: agents of raftd 0.1 record no moves"
+    journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
+    return {
+        "unit": unit,
+        "runs_on": runs_on,
+        "move": move and move.way,
+        "node": move and move.node,
+        "previous": move and move.previous,
+        "time_ms": move and move.time_ms,
+        "cause": move and move.reason,
+        "down_ms": move and move.down_ms,
+        "evidence": evidence,
+        "unknown": unknown,
+        "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
+        "hosts": [{"node": each.node, "state": each.state} for each in hosts],
+    }
+
+
+def _of_node(session: Session, node: str, first_ms: int, last_ms: int) -> Iterator[str]:
+    """What happened to the node in that time. It need not be the cause."""
+    found = records.fetch(session)
+    if node in found.missing:
+        yield f"{node} {found.missing[node]}"
+    lines = [(each.time_ms, records.sentence(each)) for each in found.events.get(node, ())]
+    lines += [(c.time_ms, c.cause.text) for c in leaders.changes(found) if node in c.cause.nodes]
+    near = sorted((time, text) for time, text in lines if text and first_ms <= time <= last_ms)
+    for time_ms, text in near[-_MAX_NEAR:]:
+        yield f"{moment(time_ms)} {text}"

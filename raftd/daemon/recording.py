@@ -1,0 +1,110 @@
+"""`recording`: keeps a node's events in its data directory.
+
+A thread writes them, and nothing waits for it. If it fails, the node keeps running.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from raftd.daemon.fatal import cause_of
+from raftd.node.events.event import MAX_EVENTS, Event
+from raftd.node.events.file import EventFile, Numbered
+from raftd.node.node import Node
+from raftd.scheduler.promise import Promise
+from raftd.scheduler.scheduler import Scheduler
+
+log = logging.getLogger("raftd.storage")
+
+
+class Recording:
+    """`start` it with the node, inside `recording`."""
+
+    def __init__(self) -> None:
+        self._unsaved: deque[Numbered] = deque(maxlen=MAX_EVENTS)
+        self._next = 0
+        self._is_writing = self._has_warned = False
+        self._node: Node | None = None
+
+    def start(self, node: Node) -> None:
+        disk, recorder = node.core.disk, node.recorder
+        owner = disk.identity.cluster_id + disk.identity.node_id
+        self._file = EventFile(disk.path / "events", owner)
+        self._scheduler: Scheduler = node.core.scheduler
+        self._node = node
+        try:
+            for number, event in self._file.read():
+                recorder.events.append(event)
+                self._next = number + 1
+        except OSError as error:
+            self._warn(error)
+        recorder.on_event = self._add
+        recorder.started(_boot_id())
+
+    def finish(self, failure: BaseException | None) -> None:
+        """Write the rest, after the scheduler has ended."""
+        if self._node is None:
+            return
+        self._is_writing = True
+        while isinstance(failure, BaseExceptionGroup):
+            failure = failure.exceptions[0]
+        if failure is not None:
+            self._node.recorder.failed(str(failure) or type(failure).__name__)
+        with suppress(OSError):
+            self._file.write(self._unsaved)
+
+    def _add(self, event: Event) -> None:
+        self._unsaved.append((self._next, event))
+        self._next += 1
+        self._write()
+
+    def _write(self) -> None:
+        if self._is_writing or not self._unsaved:
+            return
+        self._is_writing, end = True, self._next
+
+        def written(result: Promise[None]) -> None:
+            self._is_writing = False
+            if result.error is not None:
+                self._warn(result.error)  # the next event tries again
+                return
+            while self._unsaved and self._unsaved[0][0] < end:
+                self._unsaved.popleft()
+            self._write()
+
+        self._scheduler.in_thread(self._file.write, tuple(self._unsaved)).when_done(written)
+
+    def _warn(self, error: BaseException) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "cannot use %s, so `raftctl explain` may miss events after a restart: %s",
+                self._file.path,
+                error,
+            )
+
+
+@contextmanager
+def recording() -> Iterator[Recording]:
+    """Also records the exception that ends the block."""
+    kept, failure = Recording(), None
+    try:
+        yield kept
+    except Exception as error:
+        failure = cause_of(error)
+        raise
+    finally:
+        kept.finish(failure)
+
+
+def _boot_id() -> str:
+    """The unit hides /proc/sys, and passes the id in the environment."""
+    found = os.environ.get("BOOT_ID", "")
+    with suppress(OSError):
+        found = found or Path("/proc/sys/kernel/random/boot_id").read_text()
+    return "".join(char for char in found if char in "0123456789abcdef")[:32]

@@ -1,0 +1,31 @@
+"""`Event`: one thing that a node has seen. io.raftd.Node.varlink explains the kinds and fields."""
+
+from __future__ import annotations
+
+import msgspec
+
+MAX_EVENTS = 1024
+"""A node keeps so many. An election takes three."""
+
+
+class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    kind: str
+    time_ms: int
+    term: int
+    leader: str = ""
+    previous: str = ""
+    previous_term: int = 0
+    reason: str = ""
+    text: str = ""
+    silent: tuple[str, ...] = ()
+    duration_ms: int = 0
+    paused_ms: int = 0
+    boot: str = ""
+
+
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The events of one member, oldest first, or why they are `missing`."""
+
+    node: str
+    events: tuple[Event, ...]
+    missing: str = ""

@@ -1,0 +1,58 @@
+"""`Gathering`: asks all members for their events, and answers their requests."""
+
+from __future__ import annotations
+
+import msgspec
+import trio
+
+from raftd.node.events.event import Event, Record
+from raftd.node.events.recorder import Recorder
+from raftd.node.peers.peers import PeerRefused, Peers
+from raftd.raft.view import View
+from raftd.scheduler.promise import Promise
+from raftd.transport.transport import Unreachable
+from raftd.wire.client_messages import ReportRequest, ReportResponse
+
+
+class Gathering:
+    def __init__(self, state: View, peers: Peers, recorder: Recorder) -> None:
+        self._state = state
+        self._peers = peers
+        self._events = recorder.events
+
+    def handle(self) -> Promise[ReportResponse]:
+        return Promise.done(ReportResponse(b"", msgspec.msgpack.encode(tuple(self._events))))
+
+    async def records(self, timeout: float) -> list[Record]:
+        """One record for each member, this node's first. It needs no quorum."""
+        found: dict[str, Record] = {}
+
+        async def ask(name: str) -> None:
+            found[name] = await self._ask(name, timeout)
+
+        async with trio.open_nursery() as nursery:
+            for name in self._state.peers:
+                nursery.start_soon(ask, name)
+        own = Record(self._state.name, tuple(self._events))
+        return [own, *(found[name] for name in sorted(found))]
+
+    async def _ask(self, name: str, timeout: float) -> Record:
+        try:
+            response = await self._peers.call(name, ReportRequest(events=True), timeout)
+            if not isinstance(response, ReportResponse):
+                return Record(name, (), "refuses the request")
+            if not response.events:
+                return Record(name, (), "runs raftd 0.1, which keeps no record")
+            return Record(name, msgspec.msgpack.decode(response.events, type=tuple[Event, ...]))
+        except PeerRefused as error:
+            return Record(name, (), f"refuses this node ({error})")
+        except Unreachable:
+            return Record(name, (), self._why_silent(name))
+        except ValueError:
+            return Record(name, (), "has sent a record that cannot be read")
+
+    def _why_silent(self, name: str) -> str:
+        if refusal := self._peers.refused.get(name):
+            return f"is refused ({refusal})"
+        trouble = self._peers.trouble_with(name)
+        return "does not answer" + (f" ({trouble})" if trouble else "")
