@@ -136,6 +136,8 @@ def test_the_examples_print_what_they_show(page: Path, home: Path) -> None:
 
 def check(home: Path, exports: str, command: str, shown: str) -> None:
     """Run a command, again if it can be too early, until it prints what the page shows."""
+    is_ours = re.search(r"\braft(d|ctl)\b|example\.py", command)
+    assert is_ours and "192.0.2." not in command, f"this may reach other hosts; write # {command}"
     end = time.monotonic() + PATIENCE_S
     while not is_as_shown((done := run(home, exports + command)).stdout, shown):
         is_too_early = command.startswith(READING) or done.returncode == ExitCode.NO_QUORUM
