@@ -41,7 +41,7 @@ def cause_of(records: Records, leader: str, term: int) -> Cause:
     gap = f"{leader} {records.missing.get(leader, 'has no record of it')}"
     remedy = f"on {leader}: {_journal(leader)}"
     if leader in records.missing:
-        remedy = f"on {leader}: raftctl doctor; raftctl explain. Or ask again when it is back"
+        remedy += "; raftctl doctor; raftctl explain"
     if any(each.reason == "transfer" for each in records.find(term, "leader-lost")):
         return Cause("handed-over", (leader,), f"{leader} handed over", remedy, f"why: {gap}")
     if end is not None:

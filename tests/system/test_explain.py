@@ -43,7 +43,6 @@ class Term:
         terms = [each["term"] or 0 for each in events if each["kind"] == "leader"]
         term = min(each for each in terms if each > self.number)
         found = json.loads(raftctl(node, "explain", str(term), "-ojson"))
-        print(found["cause"])
         assert (found["code"], found["nodes"][:1]) == (code, [self.leader.name]), found
         assert found["no_writes_ms"] is not None
 
