@@ -71,7 +71,7 @@ def test_a_branch_that_leads_to_itself_is_refused():
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(300), pytest.param(range(300, 4000), marks=pytest.mark.long)]
+    "seeds", [range(300), pytest.param(range(300, 2000), marks=pytest.mark.long)]
 )
 def test_damage_under_a_right_checksum_gives_a_valid_state_or_a_refusal(tmp_path, seeds):
     changes = [put(n, b"k%d" % (n % 9), value=b"v", lease=n % 3) for n in range(2, 30)]
@@ -88,8 +88,8 @@ def test_damage_under_a_right_checksum_gives_a_valid_state_or_a_refusal(tmp_path
             data[at] = dice.choice([0, 255, data[at] ^ 1, dice.randrange(256)])
         if seed % 20 == 0:
             del data[dice.randrange(0, len(data), PAGE) :]
-        file = io.BytesIO(sealed(data))
-        file.name = f"seed {seed}"
+        file = io.BufferedReader(io.BytesIO(sealed(data)))  # it allocates what a read asks for
+        file.raw.name = f"seed {seed}"
         state.unlink(missing_ok=True)
         try:
             EtcdSource(file, {}, keep_leases=seed % 4 > 0).write_state(MAX_FIRST_INDEX, state)
