@@ -127,16 +127,28 @@ class Leases:
     async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
         """Start the time of a lease again. This tries until it succeeds. Raises LeaseLost,
         CallFailed."""
+        (held,) = (await self.keep_all_alive([lease], caller=caller, timeout=timeout)).values()
+        if isinstance(held, str):
+            raise LeaseLost(lease, held)
+        return held
+
+    async def keep_all_alive(
+        self, ids: Sequence[int], *, caller: Caller, timeout: float
+    ) -> dict[int, Held | str]:
+        """Like `keep_alive`, with one message. A text says why that lease is lost."""
         deadline = trio.current_time() + timeout
-        found = await self._find(lease, caller, timeout)
-        if found is None:
-            raise LeaseLost(lease, _GONE)
-        patience, pause = ATTEMPT_TICKS * tick(found.ttl_ms), tick(found.ttl_ms) / 2
+        found = await self._find_all(ids, caller, timeout)
+        ttls_ms = {each.id: each.ttl_ms for each in found}
+        gone = dict.fromkeys(ids, _GONE)
+        if not ttls_ms:
+            return {**gone}
+        shortest = tick(min(ttls_ms.values()))
+        patience, pause = ATTEMPT_TICKS * shortest, shortest / 2
         while True:
             sent = self._boot_clock()
             left = max(0.0, deadline - trio.current_time())
             try:
-                answer = await self._node.leases.keep_alive([lease], min(left, patience))
+                answer = await self._node.leases.keep_alive([*ttls_ms], min(left, patience))
             except (NoQuorum, OutcomeUnknown, Busy) as error:
                 if trio.current_time() + pause > deadline:
                     # Even if the leader was asked, nobody may rely on the lease for longer.
@@ -144,11 +156,12 @@ class Leases:
                 with trio.move_on_after(pause):
                     await self._node.core.roles_changed.park()
             else:
-                if found.id != found.granted and answer.chosen:
-                    return Held.since(sent, *answer.chosen[0])
-                if lost := _lost(answer):
-                    raise LeaseLost(lease, lost[lease])
-                return Held.since(sent, lease, found.ttl_ms)
+                chosen = {each.id for each in found if each.id != each.granted}
+                held = {id_: Held.since(sent, id_, ttl_ms) for id_, ttl_ms in ttls_ms.items()}
+                told = {
+                    each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen
+                }
+                return {**gone, **held, **_lost(answer), **told}
 
     def is_fresh(self, held: Held) -> bool:
         """Whether a holder that counts the TTL from now on stays within the leader's margin."""
@@ -168,10 +181,10 @@ class Leases:
         """Accept no more keep-alives for a lease. Its holder is told to give it back. If it does
         not, the lease ends in time. Returns False if there is none. Raises CallFailed, and so
         NotPermitted: this may stop a command of the lease's user."""
-        found = await self._look_up(lease, timeout)
-        if found is None:
+        found = await self._look_up([lease], timeout)
+        if not found:
             return False  # by the time of the entry, it could be anybody's
-        check_close(caller, found)
+        check_close(caller, found[0])
         change = self._store.change(LeaseClose(lease, reason), caller=caller, timeout=timeout)
         return (await change).existed
 
@@ -180,19 +193,25 @@ class Leases:
         return [*await self._read(None, stale=stale, caller=caller, timeout=timeout)]
 
     async def _find(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
-        """Raises Refused if the lease belongs to another user."""
+        return next(iter(await self._find_all([lease], caller, timeout)), None)
+
+    async def _find_all(
+        self, ids: Sequence[int], caller: Caller, timeout: float
+    ) -> Sequence[Lease]:
+        """Raises Refused if a lease belongs to another user."""
         check(caller, Action.LEASE)
-        found = await self._look_up(lease, timeout)
-        if found is not None:
-            check_owner(caller, found)
+        found = await self._look_up(ids, timeout)
+        for lease in found:
+            check_owner(caller, lease)
         return found
 
-    async def _look_up(self, lease: int, timeout: float) -> Lease | None:
-        within("lease", lease)
-        found = await self._read((lease,), stale=True, timeout=timeout)
-        if not found:  # this node may be behind
-            found = await self._read((lease,), stale=False, timeout=timeout)
-        return found[0] if found else None
+    async def _look_up(self, ids: Sequence[int], timeout: float) -> Sequence[Lease]:
+        for lease in ids:
+            within("lease", lease)
+        found = await self._read(tuple(ids), stale=True, timeout=timeout)
+        if len(found) < len(ids):  # this node may be behind
+            found = await self._read(tuple(ids), stale=False, timeout=timeout)
+        return found
 
     async def _read(
         self, ids: tuple[int, ...] | None, *, stale: bool, caller: Caller = DAEMON, timeout: float

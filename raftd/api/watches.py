@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
@@ -36,6 +37,7 @@ from raftd.api.store import decode_answer
 from raftd.errors import CallFailed, Refused, Trimmed
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
+from raftd.scheduler.crowd import Crowd, Signal
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv import commands, selecting
 from raftd.state_machine.kv.queries import Followed, Following, Keys, Queue, Scope, Touched
@@ -67,6 +69,10 @@ class Watches:
         self._is_looking = False
         self.seen = 0
         """Watchers that wait have got, or were woken for, all changes up to this revision."""
+
+    @cached_property
+    def crowd(self) -> Crowd:
+        return Crowd(self._node.core.scheduler)
 
     def watch(
         self,
@@ -193,7 +199,7 @@ class Watch:
         self._changes: deque[Encoded] = deque()
         self._current: Encoded | None = None
         """What the watcher is sending. Others can share it while it is kept here."""
-        self._news: trio.Event | None = None
+        self._news: Signal | None = None
         """Ends the wait for changes; None: there is no wait."""
 
     def __enter__(self) -> Self:
@@ -211,6 +217,11 @@ class Watch:
     def wake(self) -> None:
         if self._news is not None:
             self._news.set()
+
+    @property
+    def progress(self) -> int:
+        """While `next` waits, the revision up to which the watcher has got all changes; else 0."""
+        return 0 if self._news is None or self._news.is_set() else self._watches.seen
 
     def report_at(self, revision: int) -> None:
         """Tell the watcher as soon as it has got all changes up to `revision`. `next` then returns
@@ -259,13 +270,20 @@ class Watch:
             self._position = max(self._position, self._watches.seen)
             if self._position > self._told:
                 self._changes.append(Encoded(self._position, self.encode(Change(self._position))))
+        return self._take()
+
+    def next_if(self, is_wanted: Callable[[Any], bool]) -> Any:
+        """What `next` would return, if that has been read already and is wanted; else None."""
+        return self._take() if self._changes and is_wanted(self._changes[0].data) else None
+
+    def _take(self) -> Any:
         change = self._current = self._changes.popleft()
         self._told = change.revision
         return change.data
 
     async def _has_news(self) -> bool:
         """Wait for that, but not for long."""
-        self._news = news = trio.Event()
+        self._news = news = Signal(self._watches.crowd)
         try:
             with trio.move_on_after(PROGRESS_INTERVAL):
                 await news.wait()

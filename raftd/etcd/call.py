@@ -11,19 +11,19 @@ import math
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
-import msgspec
 import trio
 
 from raftd.api.access import Caller
 from raftd.api.answer import Answer
 from raftd.etcd import status
 from raftd.etcd.messages import Message
+from raftd.etcd.method import Kind, Method
 from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
+from raftd.scheduler.crowd import Signal
 from raftd.scheduler.promise import Promise
 
 if TYPE_CHECKING:
@@ -40,29 +40,6 @@ _TIMEOUT = re.compile(rb"([0-9]{1,18})([HMSmun])")
 _SECONDS = {b"H": 3600, b"M": 60, b"S": 1, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _CALLS_OF_TASK = 4
 """A step of a task takes as long as so many quick calls."""
-
-
-class Kind(Enum):
-    QUICK = auto()
-    """`handler(call, request)` sees to the reply."""
-    TASK = auto()
-    """`await handler(call, request)` returns the response."""
-    RESPONSES = auto()
-    """`await handler(call, request)` sends responses."""
-    STREAM = auto()
-    """`await handler(call)` receives requests and sends responses."""
-
-
-class Method(msgspec.Struct, frozen=True):
-    """`paths` are those for JSON, after /v3/."""
-
-    name: str
-    paths: str
-    request: Any
-    handler: Callable[..., Any]
-    kind: Kind = Kind.TASK
-    needs_store: bool = True
-    writes: bool = False
 
 
 class Call(ABC):
@@ -93,6 +70,11 @@ class Call(ABC):
     @abstractmethod
     def merge(first: bytes, second: bytes) -> bytes:
         """One encoded message with the fields of two. The first has some."""
+
+    @staticmethod
+    @abstractmethod
+    def join(parts: list[bytes]) -> bytes:
+        """One encoded message from several that have nothing but the same repeated field."""
 
     @abstractmethod
     def _next_request(self) -> tuple[Message, int] | None:
@@ -234,7 +216,7 @@ class Call(ABC):
             self.leave_gate()
             return
         scope = trio.CancelScope(deadline=self.deadline)
-        self.exchange.on_close = scope.cancel
+        self.exchange.on_close = partial(self.port.crowd.add, scope.cancel)
         self.exchange.retain()
         self.port.scheduler.in_task(self._supervise, work, scope)
 
@@ -292,7 +274,7 @@ class Call(ABC):
         while not self.exchange.has_room:
             if self.exchange.is_gone:
                 raise Failure(status.STOPPED)
-            room = trio.Event()
+            room = Signal(self.port.crowd)
             self.exchange.when_room(room.set)
             await room.wait()
 

@@ -23,6 +23,10 @@ class Events(NamedTuple):
     parts: tuple[bytes, ...] = ()
     is_progress: bool = False
 
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.parts))
+
 
 class Format(msgspec.Struct, frozen=True):
     encode: Callable[[Message], bytes]

@@ -11,9 +11,10 @@ from http import HTTPStatus
 import msgspec
 
 from raftd.etcd import status
-from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call, Kind
+from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.json_form import first_value, from_json, to_json
 from raftd.etcd.messages import Message
+from raftd.etcd.method import Kind
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.exchange import Headers
 
@@ -42,6 +43,11 @@ class JsonCall(Call):
     @staticmethod
     def merge(first: bytes, second: bytes) -> bytes:
         return first if second == b"{}" else b"%s,%s" % (first[:-1], memoryview(second)[1:])
+
+    @staticmethod
+    def join(parts: list[bytes]) -> bytes:
+        start = parts[0].index(b"[") + 1
+        return b"%s%s]}" % (parts[0][:start], b",".join(part[start:-2] for part in parts))
 
     def _next_request(self) -> tuple[Message, int] | None:
         if self.method.kind is Kind.STREAM:

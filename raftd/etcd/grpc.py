@@ -13,8 +13,9 @@ from urllib.parse import quote
 from google.protobuf.message import DecodeError
 
 from raftd.etcd import status
-from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call, Kind
+from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.messages import Message
+from raftd.etcd.method import Kind
 from raftd.etcd.status import Failure, Grpc, Status, invalid
 from raftd.http.exchange import Headers
 
@@ -38,6 +39,10 @@ class GrpcCall(Call):
     @staticmethod
     def merge(first: bytes, second: bytes) -> bytes:
         return first + second
+
+    @staticmethod
+    def join(parts: list[bytes]) -> bytes:
+        return b"".join(parts)
 
     def _next_request(self) -> tuple[Message, int] | None:
         body = self.exchange.body

@@ -15,12 +15,15 @@ from decimal import Decimal
 from functools import cache, partial
 from typing import Any
 
+import msgspec
+
 from raftd.etcd.messages import ONEOF, REPEATED, Message
 from raftd.etcd.status import invalid
 
 MAX_DEPTH = 32
 MAX_VALUES = 20_000
 """Each costs a hundred bytes of memory, and may take only three in the text."""
+_LONG_LIST = 100
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _URL_SAFE = bytes.maketrans(b"-_", b"+/")
 _decode = json.JSONDecoder(parse_float=Decimal).raw_decode
@@ -131,7 +134,18 @@ def _writer(field: Any) -> Callable[[Any], object]:
         field.TYPE_ENUM: partial(_enum_name, field.enum_type),
     }
     write = writers.get(field.type, str)
-    return (lambda values: [*map(write, values)]) if field.full_name in REPEATED else write
+    return partial(_list, write) if field.full_name in REPEATED else write
+
+
+def _list(write: Callable[[Any], object], values: Any) -> object:
+    """A long one is encoded at once: as objects, it would take several times the memory."""
+    if len(values) <= _LONG_LIST:
+        return [*map(write, values)]
+    text = bytearray(b"[")
+    for value in values:
+        text += msgspec.json.encode(write(value)) + b","
+    text[-1:] = b"]"
+    return msgspec.Raw(text)
 
 
 def _base64(value: bytes) -> str:

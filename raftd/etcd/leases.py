@@ -12,17 +12,14 @@ from itertools import islice
 import trio
 
 from raftd.api.sessions import Held
-from raftd.errors import LeaseLost
 from raftd.etcd import status
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, invalid
-from raftd.http.exchange import EXCHANGE_BYTES
 
 MAX_TTL = 9_000_000_000
-_AT_ONCE = 64
+_AT_ONCE = 256
 """Keep-alives of one stream that are under way together."""
-_BATCH_BYTES = _AT_ONCE * EXCHANGE_BYTES
 
 
 async def grant(call: Call, request: Message) -> Message:
@@ -51,10 +48,8 @@ async def keep_alive(call: Call) -> None:
     """Responses are in the order of the requests. A lease that is gone has no TTL."""
     while (request := await call.receive()) is not None:
         ids = [request.ID]
-        has_more = call.exchange.body and call.exchange.hold(_BATCH_BYTES)
-        if has_more:
-            ids += [each.ID for each in islice(iter(call.receive_now, None), _AT_ONCE - 1)]
-            await call.turn(2 * len(ids))
+        ids += [each.ID for each in islice(iter(call.receive_now, None), _AT_ONCE - 1)]
+        await call.turn(len(ids))
         await call.room()
         revision = call.api.intervals.revision  # taken first: the lease was alive at it
         alive = await _renew(call, ids)
@@ -62,28 +57,18 @@ async def keep_alive(call: Call) -> None:
         for lease in ids:
             ttl = alive[lease].ttl_ms // 1000 if lease in alive else 0
             call.send_now(call.encode(pb.LeaseResponse(header=header, ID=lease, TTL=ttl)))
-        if has_more:
-            call.exchange.hold(-_BATCH_BYTES)
 
 
 async def _renew(call: Call, ids: list[int]) -> dict[int, Held]:
     """Returns those that exist. All of them were renewed a moment ago."""
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
     alive: dict[int, Held] = {}
-
-    async def renew(lease: int, timeout: float) -> None:
-        try:
-            alive[lease] = await leases.keep_alive(lease, caller=call.caller, timeout=timeout)
-        except LeaseLost:
-            alive.pop(lease, None)
-
     due = {lease for lease in ids if lease > 0}
     while due:
         if (left := deadline - trio.current_time()) <= 0:
             raise Failure(status.TIMED_OUT)
-        async with trio.open_nursery() as nursery:
-            for lease in due:
-                nursery.start_soon(renew, lease, left)
+        renewed = await leases.keep_all_alive([*due], caller=call.caller, timeout=left)
+        alive = {id_: held for id_, held in (alive | renewed).items() if isinstance(held, Held)}
         due = {lease for lease, held in alive.items() if not leases.is_fresh(held)}
     return alive
 

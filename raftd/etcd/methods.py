@@ -8,8 +8,9 @@ from typing import NoReturn
 import msgspec
 
 from raftd.etcd import cluster, kv, leases, locks, status
-from raftd.etcd.call import Call, Kind, Method
+from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
+from raftd.etcd.method import Kind, Method
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.etcd.watch import watch
 

@@ -22,6 +22,7 @@ from raftd.etcd.messages import Message, pb
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
+from raftd.scheduler.crowd import Crowd
 from raftd.scheduler.scheduler import Scheduler
 
 log = logging.getLogger("raftd.etcd")
@@ -42,6 +43,7 @@ class Port:
         self.scheduler = scheduler
         self.api = api
         self.timeout = _TIMEOUT + 2 * api.endpoints.election_timeout
+        self.crowd = Crowd(scheduler)
         self.gate = Gate(scheduler)
         self.encoding = trio.Lock()
         """One thread at a time encodes a large response."""

@@ -8,28 +8,29 @@ every watch has reached it, and until then none sends anything newer.
 from __future__ import annotations
 
 import math
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import trio
-from trio.lowlevel import ParkingLot
 
 from raftd.errors import Busy, CallFailed, Trimmed
 from raftd.etcd.call import OUT_OF_MEMORY, Call
 from raftd.etcd.events import Events, Format
 from raftd.etcd.messages import ONEOF, Message, pb
 from raftd.etcd.status import Failure, Grpc, status_of
+from raftd.scheduler.crowd import Signal
 
 NO_WATCH = -1
 QUIET_INTERVAL = 600.0
 """Seconds after which `progress_notify` repeats a revision. It tells a new one much sooner."""
 _WATCH_BYTES = 6 << 10
+_BURST_BYTES = 4 << 20
+_BATCH_BYTES = 64 << 10
 _BYTES_OF_CALL = 2 << 10
 _RETRY_INTERVAL = 0.2
 
 
 async def watch(call: Call) -> None:
-    async with trio.open_nursery() as nursery:
-        stream = _Stream(call, nursery)
+    with closing(_Stream(call)) as stream:
         while (request := await call.receive()) is not None:
             await stream.room()
             match request.WhichOneof(ONEOF):
@@ -43,19 +44,35 @@ async def watch(call: Call) -> None:
 
 
 class _Stream:
-    def __init__(self, call: Call, nursery: trio.Nursery) -> None:
+    def __init__(self, call: Call) -> None:
         self.call = call
         self.barrier: float = math.inf
-        self.lifted = ParkingLot()
-        self._behind: set[_Watcher] = set()
-        self._nursery = nursery
+        self.held_back: list[Signal] = []
+        self._awaited: _Watcher | None = None
+        self._has_reached = trio.Event()
         self._watchers: dict[int, _Watcher] = {}
         self._next_id = 0
+        self._begun = 0
         self._queue = trio.StrictFIFOLock()
 
     @property
     def has_room(self) -> bool:
         return self.call.exchange.has_room and not self._queue.locked()
+
+    def takes_now(self, revision: int) -> bool:
+        """A revision that one watch has found room for gets more room for the others, because to
+        wake them costs ten times as much."""
+        if revision > self.barrier:
+            return False
+        if self.has_room:
+            self._begun = revision
+            return True
+        exchange = self.call.exchange
+        return (
+            revision == self._begun
+            and exchange.unsent < _BURST_BYTES
+            and exchange.connection.has_room
+        )
 
     async def room(self) -> None:
         """Watches take turns, so a busy one cannot keep all room for itself."""
@@ -91,38 +108,45 @@ class _Stream:
         self._next_id += not request.watch_id
         self._watchers[watcher.id] = watcher
         self.tell(watcher.id, created=True)
-        self._nursery.start_soon(watcher.run)
+        self.call.exchange.retain()
+        self.call.port.scheduler.in_task(watcher.run)
+
+    def close(self) -> None:
+        while self._watchers:
+            self._watchers.popitem()[1].cancel()
 
     def _refuse(self, reason: str) -> None:
         self.tell(NO_WATCH, created=True, canceled=True, cancel_reason=reason)
 
     def cancel(self, watch_id: int, revision: int | None = None, **why: object) -> None:
         if (watcher := self._watchers.pop(watch_id, None)) is not None:
-            watcher.is_cancelled = True
-            watcher.scope.cancel()
+            watcher.cancel()
             self.call.exchange.hold(-watcher.size)
             self.tell(watch_id, revision, canceled=True, **why)
             self.reached(watcher, math.inf)
 
     async def report_progress(self) -> None:
         """As in etcd, a stream without watches gets no answer."""
-        revision = self.call.api.intervals.revision
-        self._behind = {each for each in self._watchers.values() if each.position < revision}
-        if self._behind:
-            self.barrier = revision
-            for watcher in self._behind:
+        self.barrier = revision = self.call.api.intervals.revision
+        for watcher in list(self._watchers.values()):
+            if (
+                not watcher.is_cancelled
+                and max(watcher.position, watcher.watch.progress) < revision
+            ):
+                self._awaited, self._has_reached = watcher, trio.Event()
                 watcher.watch.report_at(revision)
-            await self.lifted.park()
-        elif self._watchers:
+                await self._has_reached.wait()
+            watcher.position = max(watcher.position, revision)
+        if self._watchers:
             self.tell(NO_WATCH, revision)
+        self.barrier = math.inf
+        while self.held_back:
+            self.held_back.pop().set()
 
     def reached(self, watcher: _Watcher, revision: float) -> None:
-        if revision >= self.barrier and watcher in self._behind:
-            self._behind.remove(watcher)
-            if not self._behind:
-                self.tell(NO_WATCH, int(self.barrier))
-                self.barrier = math.inf
-                self.lifted.unpark_all()
+        if watcher is self._awaited and revision >= self.barrier:
+            self._awaited = None
+            self._has_reached.set()
 
 
 class _Watcher:
@@ -132,7 +156,7 @@ class _Watcher:
         self.position: int = max(0, start - 1) if start else call.api.intervals.revision
         """All events up to this revision have been sent."""
         self.size = _WATCH_BYTES + len(request.key) + len(request.range_end)
-        self.scope = trio.CancelScope()
+        self._scope = trio.CancelScope()
         self.is_cancelled = False
         self._encoded_id = call.encode(pb.WatchResponse(watch_id=watch_id))
         self._stream = stream
@@ -153,20 +177,33 @@ class _Watcher:
             send_now=self._send_now,
         )
 
+    def cancel(self) -> None:
+        self.is_cancelled = True
+        self._stream.call.port.crowd.add(self._scope.cancel)
+
     async def run(self) -> None:
-        with self.scope, self.watch:
-            try:
-                while True:
-                    await self._deliver(await self._next())
-            except CallFailed as error:
-                await trio.lowlevel.checkpoint_if_cancelled()  # its id may be another's by now
-                if isinstance(error, Trimmed):
-                    # A client would resume after the header's revision, so there is none.
-                    self._stream.cancel(self.id, 0, compact_revision=error.first + 1)
-                else:
-                    self._stream.cancel(self.id, 0, cancel_reason=_reason_of(error))
-            finally:
-                del self.watch  # it refers to this one
+        try:
+            with self._scope, self.watch:
+                await self._follow()
+        except Exception as error:
+            self._stream.call.fail(error)
+        finally:
+            self.is_cancelled = True
+            del self.watch  # it refers to this one
+            self._stream.call.exchange.release()
+
+    async def _follow(self) -> None:
+        try:
+            while True:
+                await self._deliver(await self._next())
+        except CallFailed as error:
+            if self.is_cancelled:
+                return  # its id may be another's by now
+            # A client would resume after the header's revision, so there is none.
+            if isinstance(error, Trimmed):
+                self._stream.cancel(self.id, 0, compact_revision=error.first + 1)
+            else:
+                self._stream.cancel(self.id, 0, cancel_reason=_reason_of(error))
 
     async def _next(self) -> Events:
         with trio.move_on_after(QUIET_INTERVAL if self._notifies else math.inf):
@@ -192,13 +229,31 @@ class _Watcher:
         self._move(events.revision - 1)
         await stream.room()
         while events.revision > stream.barrier:
-            await stream.lifted.park()
+            stream.held_back.append(lifted := Signal(stream.call.port.crowd))
+            await lifted.wait()
             await stream.room()
+        events = self._with_later(events)
         self._send(events)
-        await stream.call.turn(2 + sum(map(len, events.parts)) // _BYTES_OF_CALL)
+        await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
+
+    def _with_later(self, events: Events) -> Events:
+        """As in etcd, a watch that catches up gets several revisions in one response."""
+        stream, parts, left = self._stream, [*events.parts], _BATCH_BYTES - events.size
+
+        def fits(later: Events) -> bool:
+            is_whole = len(events.parts) <= 1 and len(later.parts) <= 1
+            return is_whole and later.size < left and later.revision <= stream.barrier
+
+        revision = events.revision
+        while (later := self.watch.next_if(fits)) is not None:
+            parts += later.parts
+            revision, left = later.revision, left - later.size
+        return (
+            events if revision == events.revision else Events(revision, (stream.call.join(parts),))
+        )
 
     def _send_now(self, changes: list[Events]) -> bool:
-        if not self._stream.has_room or changes[-1].revision > self._stream.barrier:
+        if not self._stream.takes_now(changes[-1].revision):
             return False
         for events in changes:
             self._send(events)

@@ -53,6 +53,8 @@ def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory
         with Grpc(url_of(node), grpc.ssl_channel_credentials(*texts)) as rpc:
             rpc.call("Put", key=b"k", value=bytes(10**6))
         assert client(*app).call("Range", key=b"k")["kvs"][0]["value"] == b64(bytes(10**6))
+        for words in ("kv history k", "log tail"):
+            assert re.search(r"\bapp\b", raftctl(node, words))
         connected = client(*old)
         assert [*map(is_served, [connected, client(), client(*foreign)])] == [True, False, False]
         node.wait_for_log("failed: peer did not return a certificate")

@@ -1,5 +1,10 @@
 """Watches that share a stream: ids, progress, fragments, and a client that reads late."""
 
+import json
+
+from raftd.etcd.json_form import from_json
+from tests.etcd.clients import b64
+
 PROGRESS = {"progress_request": {}}
 
 
@@ -44,6 +49,18 @@ async def test_progress_comes_after_all_older_events_and_before_all_newer_ones(
     watch.read_on()
     await port.wait()
     assert [each.watch_id for each in watch.responses[2:]] == [1] * 30 + [-1, 0]
+
+
+async def test_a_watch_that_catches_up_gets_revisions_together(autojump_clock, port):
+    for key in (b"a", b"b"):
+        puts = [{"request_put": {"key": b"%s%d" % (key, n)}} for n in range(150)]
+        last = (await port.call("Txn", success=puts)).header.revision
+    request = create(b"a", range_end=b"z", start_revision=1)
+    stream = port.streams.request("/v3/watch", json.dumps(request, default=b64).encode())
+    _, response = (await port.begin("Watch", request)).responses
+    assert (len(response.events), response.header.revision) == (300, last)
+    line = port.streams.bodies[stream].splitlines()[1]
+    assert from_json(type(response), json.loads(line)["result"]) == response
 
 
 async def test_a_large_revision_comes_in_fragments_if_wanted(autojump_clock, port):

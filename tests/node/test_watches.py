@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -207,6 +208,8 @@ async def test_watchers_are_woken_although_the_node_was_too_busy_at_first(
 
 class OneChange(Watches):
     """Of the key "k", at revision 1, for whoever reads after it was `seen`."""
+
+    crowd = SimpleNamespace(add=lambda wake: wake())
 
     def __init__(self) -> None:
         self.seen = 0
