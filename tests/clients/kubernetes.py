@@ -21,10 +21,11 @@ from tests.system.waiting import wait_until
 
 VERSION = "1.34"
 PATIENCE = 180
-# The cache would hide the store, so secrets have none. Nothing is sent to the addresses here.
+# The cache would hide the store, so secrets have none. The reconciler refuses a loopback address.
 _OPTIONS = """
---bind-address=127.0.0.1 --advertise-address=192.0.2.1 --service-cluster-ip-range=10.0.0.0/24
+--bind-address=127.0.0.1 --advertise-address=127.0.0.1 --service-cluster-ip-range=10.0.0.0/24
 --tls-cert-file=server.pem --tls-private-key-file=server.key --token-auth-file=tokens
+--endpoint-reconciler-type=none
 --authorization-mode=RBAC --service-account-issuer=https://localhost
 --service-account-key-file=server.pem --service-account-signing-key-file=server.key
 --watch-cache-sizes=secrets#0 --event-ttl=10s --etcd-compaction-interval=15s

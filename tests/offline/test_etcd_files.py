@@ -99,3 +99,10 @@ def test_damage_under_a_right_checksum_gives_a_valid_state_or_a_refusal(tmp_path
             assert copies.verify(state, KeyValueTables()) == MAX_FIRST_INDEX - 1
             outcomes["restored"] += 1
     assert min(outcomes["refused"], outcomes["restored"]) > len(seeds) / 10, outcomes
+
+
+def test_a_page_that_claims_terabytes_is_not_read():
+    data = store([])
+    struct.pack_into("<I", data, len(data) - PAGE + 12, 2**32 - 1)
+    with pytest.raises(bbolt.Malformed, match="it ends before"):
+        bbolt.Reader(io.BufferedReader(io.BytesIO(data)), len(data))
