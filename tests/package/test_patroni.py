@@ -28,7 +28,7 @@ def follow(page, hosts):
 @pytest.mark.long
 def test_from_fresh_hosts_to_a_takeover(request, system, shared, tmp_path):
     page = PAGE.read_text()
-    psql = f"PGPASSWORD=secret {re.search(r'[$] (psql .*)', page)[1]} -Atc"
+    psql = f"PGPASSWORD=secret {re.search(r'(psql .*)', page)[1]} -Atc"
     tree = debian.system(
         request.node.callspec.params["system"], "patroni", "postgresql", "python3-etcd"
     )
