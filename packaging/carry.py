@@ -36,6 +36,8 @@ FROM_SOURCE = {"pynng"}
 """Packages whose extension is compiled for the Debian package: see CMakeLists.txt."""
 FROM_DEBIAN = {"cffi", "pycparser"}
 """Packages that are left out, because python3-cffi-backend is enough."""
+UNUSED = {"markdown-it-py", "mdurl", "pygments"}
+"""Packages that are left out, because rich needs them only to show Markdown and source code."""
 UNWANTED_DIRECTORIES = {"_tests", "tests", "_tools", "include"}
 UNWANTED_SUFFIXES = {".pyi", ".typed", ".c", ".h", ".pyx", ".pxd"}
 _PIN = re.compile(r"^([a-z0-9-]+)==(\S+)((?: \\\n +--hash=\S+)+)", re.MULTILINE)
@@ -62,7 +64,7 @@ def main(arguments: list[str]) -> None:
 def pins(lock: Path) -> Iterator[tuple[str, str, set[str]]]:
     """Yield (package, version, SHA-256 of its files) for all packages to carry."""
     for package, version, hashes in _PIN.findall(lock.read_text()):
-        if package not in FROM_DEBIAN:
+        if package not in FROM_DEBIAN | UNUSED:
             yield package, version, set(re.findall(r"sha256:([0-9a-f]{64})", hashes))
 
 

@@ -19,6 +19,8 @@ from raftd import __version__
 _COMMANDS = {
     "status": "raftctl.commands.status:status",
     "doctor": "raftctl.commands.doctor:doctor",
+    "top": "raftctl.commands.top:top",
+    "metrics": "raftctl.commands.metrics:metrics",
     "members": "raftctl.commands.members:members",
     "clients": "raftctl.commands.clients:clients",
     "leader": "raftctl.commands.leader:leader",

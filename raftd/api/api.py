@@ -19,6 +19,7 @@ from raftd.api.keys import Keys
 from raftd.api.leases import Leases
 from raftd.api.locks import Locks
 from raftd.api.members import Members
+from raftd.api.metrics.metrics import Metrics
 from raftd.api.remote_leases import RemoteLeases
 from raftd.api.session_files import SessionFiles
 from raftd.api.store import Store
@@ -48,5 +49,6 @@ class Api:
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
         self.health = Health(node, self.store, self.locks)
+        self.metrics = Metrics(node, self.health, self.watches)
         self.members = Members(node)
         self.keys = Keys(node)

@@ -74,6 +74,10 @@ class Watches:
     def crowd(self) -> Crowd:
         return Crowd(self._node.core.scheduler)
 
+    @property
+    def count(self) -> int:
+        return sum(1 for _ in self._watches)
+
     def watch(
         self,
         key: bytes,

@@ -88,6 +88,8 @@ def _rows(config: Config) -> Iterator[tuple[str, object]]:
     for key, value in msgspec.structs.asdict(config.limits).items():
         yield f"limits.{key}", value
     yield from config.etcd.rows()
+    if config.metrics.listen:
+        yield "metrics.listen", ", ".join(map(str, config.metrics.listen))
 
 
 def only_configuration() -> Path:

@@ -21,6 +21,8 @@ from raftd.config.credentials import TlsFiles
 from raftd.config.etcd import CHECKS as ETCD
 from raftd.config.etcd import Etcd
 from raftd.config.join import Join
+from raftd.config.metrics import CHECKS as METRICS
+from raftd.config.metrics import Metrics
 from raftd.config.settings import Wrong, show
 from raftd.wire import address
 
@@ -84,6 +86,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     state_trace: Path | None = None
     limits: Limits = Limits()
     etcd: Etcd = Etcd()
+    metrics: Metrics = Metrics()
     early_entry_bytes: int = _EARLY_ENTRY_BYTES
     """limits.entry_bytes while a member may run release 0.1.0"""
     source: Path
@@ -121,7 +124,7 @@ def cluster_id(config: Config) -> bytes:
     return hashlib.sha256("\n".join([config.cluster, *members]).encode()).digest()[:16]
 
 
-_TABLES = ("members", "tls", "limits", "etcd")
+_TABLES = ("members", "tls", "limits", "etcd", "metrics")
 _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "segment_bytes", "an entry must fit into a segment"),
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "uncommitted_bytes", "else large entries are rejected"),
@@ -148,6 +151,7 @@ class _Reading:
         declared, limited = top.pop("members", None), top.pop("limits", {})
         tls = top.pop("tls", None)
         etcd = self._etcd(top.pop("etcd", {}))
+        metrics = self._metrics(top.pop("metrics", {}))
         top.setdefault("name", self._source.stem)
         values = self._checked("", top, settings.SETTINGS, _defaults(Config))
         members = self._members(declared, joins=values.get("join") is not None)
@@ -167,6 +171,7 @@ class _Reading:
             members=members,
             limits=Limits(**limits),
             etcd=etcd,
+            metrics=metrics,
             early_entry_bytes=limits["entry_bytes"]
             if "entry_bytes" in limited
             else _EARLY_ENTRY_BYTES,
@@ -288,6 +293,12 @@ class _Reading:
             for key, text in Etcd(**values).problems():
                 self._problem(f"etcd.{key}", text)
         return Etcd(**values)
+
+    def _metrics(self, table: object) -> Metrics:
+        if not isinstance(table, dict):
+            self._problem("metrics", "is not a table; write [metrics] on a line of its own")
+            return Metrics()
+        return Metrics(**self._checked("metrics.", table, METRICS, {}))
 
     def _members(self, table: object, *, joins: bool) -> dict[str, str]:
         if not isinstance(table, dict) or not table:

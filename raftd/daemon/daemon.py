@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import etcd_port, formats, own_keys, process
+from raftd.daemon import formats, own_keys, ports, process
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.recording import Recording, recording
 from raftd.daemon.systemd import ServiceManager, status_line
@@ -71,7 +71,8 @@ def run(config: Config) -> int:
     try:
         process.refuse_to_take_over(config)
         config = process.within_files(config)
-        etcd_port.load(config)
+        ports.etcd(config)
+        ports.metrics(config)
         config, keys = own_keys.load(config)
         own = _credentials(config)
         disk, store = _open(config, own_keys.initial(keys))
@@ -224,7 +225,9 @@ async def _serve(
         limits=Limits.for_entries(config.limits.entry_bytes, config.limits.connections),
     )
     async with trio.open_nursery() as nursery:
-        if (make_port := etcd_port.load(config)) is not None:
+        if (make_metrics := ports.metrics(config)) is not None:
+            await nursery.start(make_metrics(scheduler, api, config.metrics).serve)
+        if (make_port := ports.etcd(config)) is not None:
             port = make_port(scheduler, api, config.etcd, config.data_dir)
             reload.ports.append(port.admission.reload)
             await nursery.start(port.serve)

@@ -18,6 +18,7 @@ import trio
 
 from raftd.api.access import Caller
 from raftd.api.answer import Answer
+from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind, Method
@@ -43,6 +44,7 @@ _CALLS_OF_TASK = 4
 
 
 class Call(ABC):
+    PROTOCOL: ClassVar[str]
     HAS_LEADER: ClassVar[bytes]
     """The header with which a client asks for an error while there is no leader."""
     deadline = math.inf
@@ -87,8 +89,13 @@ class Call(ABC):
     def _send(self, encoded: bytes) -> bool: ...
 
     @abstractmethod
+    def _end(self, outcome: Status) -> None: ...
+
     def end(self, outcome: Status) -> None:
         """End a stream, or any call with an error."""
+        if not self.exchange.is_gone:
+            self.api.metrics.requests[self.PROTOCOL][status.RESULTS[outcome.code]] += 1
+        self._end(outcome)
 
     # ---- the beginning
 
@@ -194,7 +201,9 @@ class Call(ABC):
         self.reply_encoded(self.encode(response))
 
     def reply_encoded(self, encoded: bytes) -> None:
-        if not self._respond(encoded):
+        if self._respond(encoded):
+            self.api.metrics.requests[self.PROTOCOL][OK] += 1
+        else:
             self.end(self.no_memory_for(len(encoded)))
 
     def no_memory_for(self, size: int) -> Status:

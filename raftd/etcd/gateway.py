@@ -34,6 +34,7 @@ _HTTP = {
 
 
 class JsonCall(Call):
+    PROTOCOL = "json"
     HAS_LEADER = b"grpc-metadata-hasleader"
 
     @staticmethod
@@ -83,7 +84,7 @@ class JsonCall(Call):
             self.exchange.begin(200, JSON)
         return self.exchange.send(b'{"result":%s}\n' % encoded)
 
-    def end(self, outcome: Status) -> None:
+    def _end(self, outcome: Status) -> None:
         http, body = HTTPStatus.OK, b""
         if outcome.code:
             http = _HTTP[outcome.code]

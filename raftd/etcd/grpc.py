@@ -29,6 +29,7 @@ _COMPRESSED = Status(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; t
 
 
 class GrpcCall(Call):
+    PROTOCOL = "grpc"
     HAS_LEADER = b"hasleader"
 
     @staticmethod
@@ -70,7 +71,7 @@ class GrpcCall(Call):
             self.exchange.begin(200, _HEADERS)
         return self.exchange.send(_PREFIX.pack(0, len(encoded)) + encoded)
 
-    def end(self, outcome: Status) -> None:
+    def _end(self, outcome: Status) -> None:
         text = quote(outcome.text[:_MAX_TEXT].strip(), _UNESCAPED, errors="replace")
         trailers = (b"grpc-status", b"%d" % outcome.code), (b"grpc-message", text.encode())
         if self.exchange.has_begun:

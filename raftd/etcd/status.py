@@ -10,6 +10,7 @@ import logging
 from enum import IntEnum
 from typing import NamedTuple
 
+from raftd.api.metrics import requests
 from raftd.errors import CallFailed, Code
 
 log = logging.getLogger("raftd.etcd")
@@ -27,6 +28,15 @@ class Grpc(IntEnum):
     OUT_OF_RANGE = 11
     UNIMPLEMENTED = 12
     UNAVAILABLE = 14
+
+
+RESULTS = dict.fromkeys(Grpc, requests.REJECTED) | {
+    Grpc.OK: requests.OK,
+    Grpc.PERMISSION_DENIED: requests.DENIED,
+    Grpc.DEADLINE_EXCEEDED: requests.UNAVAILABLE,
+    Grpc.UNAVAILABLE: requests.UNAVAILABLE,
+}
+"""How each code counts in the metrics."""
 
 
 class Status(NamedTuple):

@@ -7,7 +7,7 @@ another gets it as an argument, so that "go to definition" leads from each to th
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
 import trio
@@ -15,6 +15,7 @@ from trio.lowlevel import ParkingLot
 
 from raftd.node.algorithm import Algorithm
 from raftd.node.health import Health
+from raftd.node.timings import Timings
 from raftd.raft.state import Settings
 from raftd.raft.view import View
 from raftd.scheduler.scheduler import Scheduler
@@ -64,3 +65,4 @@ class Core:
     """Wakes tasks when role, leader or term change, or a transfer begins or ends."""
     progressed: ParkingLot
     """Wakes tasks when entries are added, removed, committed or applied."""
+    timings: Timings = field(default_factory=Timings)

@@ -67,7 +67,7 @@ class Loop:
         self._deadline = math.inf
         """When the algorithm wants to be called, in trio's seconds."""
         self._timer = Timer(bool)
-        self._timer_at = math.inf
+        self._timer_at = self._timer_set = math.inf
         core.raft.act = self.act
 
     @property
@@ -113,11 +113,13 @@ class Loop:
 
     def _wake_at(self, time: float) -> None:
         self._timer.cancel()
-        self._timer_at = time
+        self._timer_at, self._timer_set = time, self._core.scheduler.now
         self._timer = self._core.scheduler.at(time, self._timed_out)
 
     def _timed_out(self) -> None:
         """Most deadlines are postponed before they come, so one timer is used for many."""
+        due = max(self._timer_at, self._timer_set)
+        self._core.timings.loop_delay.observe(max(0.0, trio.current_time() - due))
         self._timer_at = math.inf
         if trio.current_time() >= self._deadline:
             self._raft.timed_out()

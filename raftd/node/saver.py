@@ -38,6 +38,7 @@ class Saver:
         self._disk = core.disk
         self._scheduler = core.scheduler
         self._health = core.health
+        self._fsyncs = core.timings.fsync
         self._snapshots = snapshots
         self._pending: Batch = []
         self._stall = Timer(bool)
@@ -80,6 +81,8 @@ class Saver:
             self._finish(batch)
 
     def _write_ended(self) -> None:
+        if self._health.save_began is not None:
+            self._fsyncs.observe(trio.current_time() - self._health.save_began)
         self._health.save_ended()
         self._stall.cancel()
 

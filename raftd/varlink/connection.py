@@ -18,6 +18,7 @@ from typing import Any
 import trio
 
 from raftd.api.limits import Limits, Memory, OutOfMemory
+from raftd.api.metrics.requests import OK, REJECTED
 from raftd.api.poller import Poller
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.turns import Owner
@@ -198,6 +199,7 @@ class Connection:
             method = self._handlers.method(call.method, upgrade=call.upgrade)
             arguments = method.arguments(call.parameters)
         except CallError as error:
+            self._handlers.results[REJECTED] += 1
             incoming.held -= size
             slot = replies.take_slot(size, oneway=call.oneway is True)
             replies.fill(slot, message.encode_error(error))
@@ -221,6 +223,7 @@ class Connection:
             promise.recipient = slot
             promise.when_done(partial(self._done, slot, method, answer))
         else:
+            method.results[OK] += 1
             replies.fill(slot, message.encode({"parameters": answer}))
 
     def _done(
@@ -235,6 +238,7 @@ class Connection:
                     data = message.encode_error(method.failure(failed))
                 else:
                     data = message.encode({"parameters": later.reply(promise.result())})
+                    method.results[OK] += 1
             except Exception as error:
                 data = message.encode_error(method.failure(error))
             self._replies.fill(slot, data)

@@ -13,6 +13,7 @@ from typing import Any
 
 import trio
 
+from raftd.api.metrics.requests import OK
 from raftd.varlink import message
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.handlers.dispatch import Method
@@ -80,6 +81,7 @@ class Tasks:
         try:
             await self._turn()
             data = message.encode({"parameters": await method.handler(caller, *arguments)})
+            method.results[OK] += 1
         except Exception as error:
             data = message.encode_error(method.failure(error))
         finally:

@@ -116,6 +116,7 @@ def test_the_sample_file_has_every_setting_with_its_default(file: Path) -> None:
     assert top.pop("limits").keys() == settings.LIMITS.keys()
     assert top.pop("tls").keys() == settings.TLS.keys()
     assert top.pop("etcd").keys() == etcd.CHECKS.keys()
+    assert top.pop("metrics") == {"listen": []}
     assert top.keys() - {"members"} == settings.SETTINGS.keys()
     found = loaded(file, re.sub(r".*/etc/raftd/etcd/.*", "", uncommented))
     assert found.tls == TlsFiles(*(Path(f"/etc/raftd/tls/{name}") for name in USUAL))
@@ -134,7 +135,7 @@ def test_limits_that_fitted_the_earlier_default_of_entry_bytes_stay_valid(file: 
 def test_every_setting_has_a_field_and_every_field_a_check() -> None:
     fields = {field.name for field in msgspec.structs.fields(Config)} - {"early_entry_bytes"}
     assert (
-        fields - {"etcd", "members", "limits", "tls", "source", "warnings"}
+        fields - {"etcd", "members", "metrics", "limits", "tls", "source", "warnings"}
         == settings.SETTINGS.keys()
     )
     assert {field.name for field in msgspec.structs.fields(Limits)} == settings.LIMITS.keys()

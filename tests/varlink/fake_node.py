@@ -81,7 +81,12 @@ def handlers_of(node: FakeNode | Node, reload: Callable[[], None] = lambda: None
     """Return the handlers of a real or a fake node."""
     api = Api(cast("Node", node), reload=reload)
     api.endpoints.members = _no_endpoints
+
+    async def no_metrics(**how):
+        return [], await api.health.status(**how)
+
     if not isinstance(node, Node):
+        api.metrics.collect = no_metrics
         api.leases = cast("Leases", node.leases)
     return Handlers(api)
 

@@ -35,6 +35,7 @@ METHODS = {
 }
 HARMLESS = {
     "GetEvents",
+    "GetMetrics",
     "GetVersion",
     "GetStatus",
     "GetLogInfo",

@@ -9,12 +9,15 @@ class Proposal(Promise[bytes]):
     """Fails with NoQuorum if the command was certainly not done, and with OutcomeUnknown if nobody
     can say. raftd.errors has the other errors."""
 
-    __slots__ = ("bytes_before", "deadline", "id", "payload")
+    __slots__ = ("began", "bytes_before", "deadline", "id", "payload")
 
-    def __init__(self, id_: bytes, payload: bytes, deadline: float, bytes_before: int) -> None:
-        """`deadline` is in trio's seconds. `bytes_before`: of all earlier proposals together."""
+    def __init__(
+        self, id_: bytes, payload: bytes, began: float, timeout: float, bytes_before: int
+    ) -> None:
+        """`began` is in trio's seconds. `bytes_before`: of all earlier proposals together."""
         super().__init__()
         self.id = id_
         self.payload = payload
-        self.deadline = deadline
+        self.began = began
+        self.deadline = began + timeout
         self.bytes_before = bytes_before

@@ -63,6 +63,7 @@ class Writes:
         self._scheduler = core.scheduler
         self._machine = core.machine
         self._peers = peers
+        self._took = core.timings.commit.observe
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
         """the limit for one message to the leader"""
@@ -108,7 +109,7 @@ class Writes:
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
             self._scheduler.soon(self._carry)
-        write = Proposal(id_, payload, self._scheduler.now + timeout, self._proposed_bytes)
+        write = Proposal(id_, payload, self._scheduler.now, timeout, self._proposed_bytes)
         self._queue[id_] = write
         self._proposed_bytes += size
         return write
@@ -232,9 +233,11 @@ class Writes:
         self._scheduler.soon(self._carry)
 
     def _done(self, forwarded: _Forwarded, response: ForwardResponse) -> None:
+        now = trio.current_time()
         for each, result in zip(forwarded.writes, response.results, strict=False):
             forwarded.writes[each].set(result)
-            self._sent.pop(each, None)
+            if (write := self._sent.pop(each, None)) is not None:
+                self._took(now - write.began)
 
     # ---- what the log says
 
@@ -242,9 +245,11 @@ class Writes:
         sent = self._sent
         if not sent:
             return
+        now = trio.current_time()
         for entry, result in zip(entries, results, strict=True):
             write = sent.pop(entry.record[ID_IN_RECORD], None)
             if write is not None:
+                self._took(now - write.began)
                 write.set(result)
         if sent and entries[-1].term > self._sent_term:
             self._end_term()

@@ -18,6 +18,7 @@ import msgspec
 from raftd import errors
 from raftd.api.api import Api
 from raftd.api.limits import OutOfRange
+from raftd.api.metrics.requests import DENIED, REJECTED, UNAVAILABLE, Results, no_results
 from raftd.errors import Code
 from raftd.varlink import idl, protocol
 from raftd.varlink.handlers.call import Handler, from_base64, invalid
@@ -48,6 +49,13 @@ _ERRORS: Mapping[str, str] = {
     Code.NO_SUCH_STATE: "NoSuchState",
 }
 """Any other code, and one whose error the interface lacks, is sent as a parameter of Refused."""
+_RESULTS: Mapping[str, str] = {
+    **dict.fromkeys(["NoQuorum", "OutcomeUnknown", "Busy"], UNAVAILABLE),
+    **dict.fromkeys([Code.UNAVAILABLE, Code.NOT_UPGRADED, Code.INTERNAL], UNAVAILABLE),
+    **dict.fromkeys(["NotPermitted", "PermissionDenied", Code.NOT_OWNER], DENIED),
+}
+"""How errors count in the metrics, by their name or code. All others are REJECTED."""
+_UNCOUNTED = {"GetMetrics"}
 _PLACE = re.compile(r" at `\$([][0-9a-z_.]+)`")
 """where in a parameter msgspec has found something wrong"""
 
@@ -55,7 +63,10 @@ _PLACE = re.compile(r" at `\$([][0-9a-z_.]+)`")
 class Method:
     """One method of an interface. Call `handler` with the `Call` and the result of `arguments`."""
 
-    def __init__(self, interface: idl.Interface, method: idl.Method, handler: Handler) -> None:
+    def __init__(
+        self, interface: idl.Interface, method: idl.Method, handler: Handler, results: Results
+    ) -> None:
+        self.results = no_results() if method.name in _UNCOUNTED else results
         self.name = f"{interface.name}.{method.name}"
         self.handler = handler
         self.needs_task = inspect.iscoroutinefunction(handler)
@@ -120,7 +131,14 @@ class Method:
         return tuple(arguments.values())
 
     def failure(self, error: Exception) -> CallError:
-        """Return the Varlink error for an exception that a handler raised."""
+        """Return the Varlink error for an exception that a handler raised, and count it."""
+        failure = self._failure(error)
+        kind = failure.parameters.get("code") or failure.name.rpartition(".")[2]
+        is_expected = isinstance(error, CallError | errors.CallFailed)
+        self.results[_RESULTS.get(kind, REJECTED) if is_expected else UNAVAILABLE] += 1
+        return failure
+
+    def _failure(self, error: Exception) -> CallError:
         match error:
             case CallError():
                 return error
@@ -160,6 +178,7 @@ class Handlers:
             protocol.LEASES: Leases(api.leases, api.locks),
             protocol.SNAPSHOTS: Snapshots(api.cluster),
         }
+        self.results = api.metrics.requests["varlink"]
         self._interfaces = frozenset(parts)
         self._methods: dict[str, Method] = {}
         for name, part in parts.items():
@@ -167,7 +186,9 @@ class Handlers:
             assert interface.name == name
             for method in interface.methods.values():
                 handler = getattr(part, _snake_case(method.name))
-                self._methods[f"{name}.{method.name}"] = Method(interface, method, handler)
+                self._methods[f"{name}.{method.name}"] = Method(
+                    interface, method, handler, self.results
+                )
 
     def method(self, name: str, *, upgrade: bool | None = False) -> Method:
         """Return the method with this full name. No method supports `upgrade`.

@@ -24,6 +24,7 @@ class Members:
     def __init__(self, api: Api) -> None:
         self._members = api.members
         self._cluster = api.cluster
+        self._metrics = api.metrics
         self._health = api.health
 
     async def change_members(

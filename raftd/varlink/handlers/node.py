@@ -21,6 +21,11 @@ class NodeCalls(MembersAndClients):
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
         return {"status": await self._health.status(caller=call.caller, timeout=timeout)}
 
+    async def get_metrics(self, call: Call, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
+        metrics, status = await self._metrics.collect(caller=call.caller, timeout=timeout)
+        return {"metrics": metrics, "status": status}
+
     def get_version(self, _: Call) -> Reply:
         return {"version": __version__, "node": self._cluster.name}
 

@@ -1,0 +1,101 @@
+# Alert rules for raftd. Add this file to rule_files in prometheus.yml.
+# raftd judges its own health, so most problems arrive as RaftdFinding, with the label "code".
+groups:
+  - name: raftd
+    rules:
+      # node_exporter keeps serving the last file of a node that has stopped. That counts as 0.
+      - record: node:raftd_writable:fresh
+        expr: raftd_writable * (time() - raftd_time_seconds <= bool 180)
+
+      - alert: RaftdNoQuorum
+        expr: max by (cluster_id) (node:raftd_writable:fresh) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.cluster_id }} cannot write. Run raftctl doctor on a member."
+
+      - alert: RaftdNodeDown
+        expr: up{job=~".*raftd.*"} == 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Run raftctl doctor there."
+
+      - alert: RaftdAllNodesDown
+        expr: max by (job) (up{job=~".*raftd.*"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} answers. Run raftctl doctor on each host."
+
+      - alert: RaftdNodeNotReady
+        expr: >-
+          max by (cluster_id, node) (raftd_ready) == 0
+          and on (cluster_id) node:raftd_writable:fresh == 1
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} cannot serve clients. Run raftctl doctor there."
+
+      # Only nodes that reach the leader count: a partitioned node takes all others for down.
+      - alert: RaftdCriticalFinding
+        expr: >-
+          max by (cluster_id, code, subject) (raftd_finding{severity="critical"}
+          and on (cluster_id, node) node:raftd_writable:fresh == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.code }}. Run raftctl doctor on a member."
+
+      - alert: RaftdFinding
+        expr: >-
+          max by (cluster_id, code, subject) (raftd_finding{severity="warning"}
+          and on (cluster_id, node) node:raftd_writable:fresh == 1)
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.code }}. Run raftctl doctor on a member."
+
+      - alert: RaftdRequestsFail
+        expr: >-
+          sum by (cluster_id, node) (rate(raftd_requests_total{result="unavailable"}[5m]))
+          / sum by (cluster_id, node) (rate(raftd_requests_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Over 5% of the requests to {{ $labels.node }} fail. Run raftctl top there."
+
+      - alert: RaftdSlowCommits
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (cluster_id, node, le) (rate(raftd_commit_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes at {{ $labels.node }} take over 0.5 s (p99). Run raftctl top there."
+
+      - alert: RaftdEventLoopDelayed
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (cluster_id, node, le) (rate(raftd_event_loop_delay_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Timers of {{ $labels.node }} are over 0.25 s late (p99). Check CPU and swap."
+
+      - alert: RaftdMetricsStale
+        expr: time() - max by (cluster_id, node) (raftd_time_seconds) > 180
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The metrics of {{ $labels.node }} are old. Run raftctl doctor there."

@@ -1,0 +1,70 @@
+"""`raftctl metrics`: prints the node's metrics, or saves them for node_exporter."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftd.client.protocol import NODE
+
+_ASKING_AROUND_MS = 1000
+_EXAMPLES = """
+raftctl metrics | grep ^raftd_finding
+raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
+"""
+
+
+def fetch(session: Session) -> dict[str, Any]:
+    """The daemon's `metrics` and `status`."""
+    timeout_ms = min(session.timeout_ms, _ASKING_AROUND_MS)
+    return session.call(f"{NODE}.GetMetrics", {"timeout_ms": timeout_ms})
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--file",
+    type=click.Path(dir_okay=False, readable=False, path_type=Path),
+    help="Replace this file atomically, readable for all users.",
+)
+@pass_session
+def metrics(session: Session, file: Path | None) -> None:
+    """Print this node's metrics for Prometheus.
+
+    They are those of /metrics, but need no port: node_exporter's textfile collector can serve
+    them. The exit code is 0 if the node answers, also without a quorum.
+    """
+    if session.json:
+        if file is not None:
+            raise click.UsageError("--file writes Prometheus' text format: leave out -o json.")
+        session.printer.json({"metrics": fetch(session)["metrics"]})
+        return
+    from raftd.exposition import as_text  # noqa: PLC0415 - help and completion do not need it
+
+    text = as_text(fetch(session)["metrics"])
+    if file is None:
+        session.printer.raw(text)
+        return
+    try:
+        _replace(file, text)
+    except OSError as error:
+        raise Failure(f"cannot write {file}: {error.strerror}") from None
+
+
+def _replace(file: Path, text: bytes) -> None:
+    if file.is_symlink() or (file.exists() and not file.is_file()):
+        raise Failure(f"{file} is not a regular file: name one, or leave out --file")
+    descriptor, name = tempfile.mkstemp(prefix=".raftd-", dir=file.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as temporary:
+            temporary.write(text)
+            os.fchmod(descriptor, 0o644)
+        Path(name).replace(file)
+    finally:
+        Path(name).unlink(missing_ok=True)

@@ -1,0 +1,85 @@
+"""`raftctl top`: one live screen with members, rates, latencies, units and findings."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
+import click
+
+from raftctl.commands.metrics import fetch
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftctl.top.trends import Rates, Reading, between
+from raftd import quantities
+
+_EXAMPLES = """
+raftctl top
+raftctl top --interval 10s --count 360 > last-hour.txt
+raftctl top -o json | jq .rates.commit_p99_ms
+"""
+
+
+def _interval(text: str) -> float:
+    try:
+        seconds = float(text)
+    except ValueError:
+        seconds = quantities.duration_s(text)  # click reports its ValueError
+    if not 0.1 <= seconds <= 3600:
+        raise click.BadParameter(f"{text!r} is not a duration from 100ms to 1h.")
+    return seconds
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--interval", type=_interval, default="1s", metavar="TIME", help="Time between updates (1s)."
+)
+@click.option(
+    "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then end."
+)
+@pass_session
+def top(session: Session, interval: float, count: int | None) -> None:
+    """Show members, load, latency, units and findings, live.
+
+    Rates and latencies are those of this host's node; entries/s counts the writes of the whole
+    cluster. A sparkline has one column for each update, and reaches from 0 to PEAK.
+
+    The screen works without a quorum and while the node restarts. q or Ctrl-C ends it, with exit
+    code 0. Without a terminal, or with -o json, it prints one update.
+    """
+    printer, first = session.printer, Reading(fetch(session))
+    frames = islice(_frames(session, first, interval), count or 1)
+    with suppress(KeyboardInterrupt):
+        if session.json:
+            for reading, rates in frames:
+                units = [each._asdict() for each in reading.units()]
+                printer.json({"status": reading.status, "rates": rates._asdict(), "units": units})
+                printer.flush()
+            return
+        from raftctl.top import display  # noqa: PLC0415 - help and completion do not need rich
+
+        if printer.can_redraw and count is None:
+            display.live(printer, _readings(session, first), interval)
+        else:
+            display.printed(printer, frames)
+
+
+def _frames(session: Session, old: Reading, interval: float) -> Iterator[tuple[Reading, Rates]]:
+    while True:
+        time.sleep(interval)
+        new = Reading(fetch(session))
+        yield new, between(old, new)
+        old = new
+
+
+def _readings(session: Session, first: Reading) -> Iterator[Reading | Failure]:
+    yield first
+    while True:
+        try:
+            yield Reading(fetch(session))
+        except Failure as failure:
+            session.close()
+            yield failure

@@ -1,0 +1,95 @@
+"""`Reading` is one answer of the daemon. `between` returns the rates and latencies between two."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from raftctl.answers import Status
+    from raftd.exposition import Sample
+
+
+class Unit(NamedTuple):
+    name: str
+    node: str | None
+    running: bool
+    standbys: int
+
+
+class Rates(NamedTuple):
+    """None if it is not known, or if nothing happened whose latency could be measured."""
+
+    requests_per_second: float | None = None
+    unavailable_per_second: float | None = None
+    entries_per_second: float | None = None
+    cpu_percent: float | None = None
+    commit_p99_ms: float | None = None
+    fsync_p99_ms: float | None = None
+    event_loop_p99_ms: float | None = None
+
+
+class Reading:
+    def __init__(self, answer: dict[str, Any]) -> None:
+        self.status: Status = answer["status"]
+        self._samples: dict[str, list[Sample]] = defaultdict(list)
+        for metric in answer["metrics"]:
+            for sample in metric["samples"]:
+                self._samples[sample["name"].removeprefix("raftd_")].append(sample)
+
+    def has(self, name: str) -> bool:
+        return bool(self._samples[name])
+
+    def total(self, name: str, **labels: str) -> float:
+        samples = self._samples[name]
+        return sum(each["value"] for each in samples if labels.items() <= each["labels"].items())
+
+    def by(self, name: str, label: str) -> dict[str, float]:
+        return {each["labels"][label]: each["value"] for each in self._samples[name]}
+
+    def units(self) -> list[Unit]:
+        """Those in trouble come first."""
+        nodes = {s["labels"]["unit"]: s["labels"]["member"] for s in self._samples["unit_holder"]}
+        standbys = self.by("unit_standbys", "unit")
+        units = [
+            Unit(name, nodes.get(name), bool(running), int(standbys[name]))
+            for name, running in self.by("unit_running", "unit").items()
+        ]
+        return sorted(units, key=lambda unit: (unit.running, unit.standbys > 0, unit.name))
+
+
+def between(old: Reading, new: Reading) -> Rates:
+    """Both must be from one connection, and so from one run of the daemon."""
+    seconds = new.total("uptime_seconds") - old.total("uptime_seconds")
+    if seconds <= 0:
+        return Rates()
+
+    def rate(name: str, **labels: str) -> float:
+        return (new.total(name, **labels) - old.total(name, **labels)) / seconds
+
+    def p99_ms(name: str) -> float | None:
+        before, after = (each.by(f"{name}_seconds_bucket", "le") for each in (old, new))
+        return quantile(0.99, {1000 * float(le): after[le] - before[le] for le in after})
+
+    return Rates(
+        rate("requests_total"),
+        rate("requests_total", result="unavailable"),
+        rate("commit_index"),
+        100 * rate("process_cpu_seconds_total"),
+        p99_ms("commit_duration"),
+        p99_ms("fsync_duration"),
+        p99_ms("event_loop_delay"),
+    )
+
+
+def quantile(part: float, buckets: dict[float, float]) -> float | None:
+    """Like Prometheus' histogram_quantile. `buckets` has the number of values up to each bound."""
+    rank = part * buckets[math.inf]
+    lower = below = 0.0
+    for bound, count in sorted(buckets.items()):
+        if count >= rank > 0:
+            share = (rank - below) / (count - below)
+            return lower if bound == math.inf else lower + (bound - lower) * share
+        lower, below = bound, count
+    return None

@@ -1,0 +1,1 @@
+"""Numbers for monitoring. `Metrics.collect` gathers them; families.py names them."""

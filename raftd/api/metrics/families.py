@@ -1,0 +1,90 @@
+"""All metrics, without the prefix raftd_, and `Samples`, which takes their values.
+
+A released metric keeps its name, labels and meaning. No label has a key or a value of the store.
+"""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import TYPE_CHECKING
+
+from raftd.node.timings import BOUNDS, Histogram
+
+if TYPE_CHECKING:
+    from raftd.exposition import Metric, Sample
+
+HELP = {
+    "info": "Always 1, with the version of raftd.",
+    "time_seconds": "Unix time at which these metrics were collected.",
+    "uptime_seconds": "Time since the node started.",
+    "role": "1 for the role of this node, 0 for the others.",
+    "term": "The current term.",
+    "ready": "Whether this node can serve a linearizable read.",
+    "drained": "Whether this node is drained.",
+    "feature_level": "The feature level that the cluster uses.",
+    "elections_total": "New leaders that this node has seen, by reason.",
+    "writable": "Whether this node reaches a leader that has a quorum.",
+    "voters": "Members that vote.",
+    "failures_tolerated": "How many more voters may fail.",
+    "member_up": "Whether the member answers this node.",
+    "member_lag_entries": "Entries of the leader that the member has not saved.",
+    "commit_index": "The last entry that this node knows to be committed.",
+    "applied_index": "The last entry that this node has applied.",
+    "snapshot_index": "The last entry in the newest snapshot.",
+    "commit_duration_seconds": "Time from the arrival of a write at this node to its result.",
+    "fsync_duration_seconds": "Time to write and sync one batch of the log.",
+    "event_loop_delay_seconds": "How late the heartbeat and election timers fire.",
+    "requests_total": "Answered calls of clients, by protocol and result.",
+    "watchers": "Watches that this node serves.",
+    "leases": "Leases in the cluster, including sessions.",
+    "data_bytes": "Size of the log, the snapshots and the state on disk.",
+    "disk_free_bytes": "Available space in the file system of the data directory.",
+    "process_cpu_seconds_total": "User and system CPU time.",
+    "process_resident_memory_bytes": "Resident memory.",
+    "units": "Services that run on at most one host.",
+    "unit_running": "Whether the service runs on some host.",
+    "unit_holder": "1 for the member that has the lock of the service.",
+    "unit_standbys": "Other hosts that wait to run the service, and on which it has not failed.",
+    "jobs": "Jobs that have run at least once.",
+    "job_last_start_timestamp_seconds": "Unix time at which the last run of the job began.",
+    "job_period_seconds": "How often the job should run.",
+    "job_failed": "Whether the last run of the job has ended with a failure.",
+    "findings": "Number of findings, by severity.",
+    "finding": "1 for each finding. raftctl doctor shows its cause and remedy.",
+}
+_BOUNDS = [*map(repr, BOUNDS), "+Inf"]
+
+
+class Samples:
+    """Each sample gets the labels in `common`."""
+
+    def __init__(self, **common: str) -> None:
+        self._common = common
+        self._metrics: dict[str, Metric] = {}
+
+    def add(self, name: str, value: float, /, **labels: str) -> None:
+        kind = "counter" if name.endswith("_total") else "gauge"
+        self._family(name, kind).append(self._sample(name, value, labels))
+
+    def add_histogram(self, name: str, histogram: Histogram) -> None:
+        samples = self._family(name, "histogram")
+        for bound, count in zip(_BOUNDS, accumulate(histogram.counts), strict=True):
+            samples.append(self._sample(f"{name}_bucket", count, {"le": bound}))
+        samples.append(self._sample(f"{name}_count", sum(histogram.counts), {}))
+        samples.append(self._sample(f"{name}_sum", histogram.sum, {}))
+
+    def metrics(self) -> list[Metric]:
+        return [self._metrics[name] for name in HELP if name in self._metrics]
+
+    def _family(self, name: str, kind: str) -> list[Sample]:
+        new: Metric = {"name": f"raftd_{name}", "kind": kind, "help": HELP[name], "samples": []}
+        return self._metrics.setdefault(name, new)["samples"]
+
+    def _sample(self, name: str, value: float, labels: dict[str, str]) -> Sample:
+        shown = {key: _printable(text) for key, text in labels.items()}
+        return {"name": f"raftd_{name}", "labels": self._common | shown, "value": float(value)}
+
+
+def _printable(text: str) -> str:
+    """The text format would pass control characters on to a terminal."""
+    return text if text.isprintable() else ascii(text)

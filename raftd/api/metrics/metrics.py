@@ -1,0 +1,131 @@
+"""`Metrics.collect` returns all metrics of this node, and the status that they were made from.
+
+Only requests and timings are counted as they happen. The rest is looked up when somebody asks.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import trio
+
+from raftd.api.access import Action, Caller, check
+from raftd.api.diagnosis.rules import HELD, RUNS, WAITS
+from raftd.api.diagnosis.workloads import SUCCESS, Workloads
+from raftd.api.health import Health
+from raftd.api.metrics.families import Samples
+from raftd.api.metrics.requests import PROTOCOLS, no_results
+from raftd.api.metrics.usage import Usage
+from raftd.api.store import decode_answer
+from raftd.api.watches import Watches
+from raftd.errors import CallFailed
+from raftd.findings import CRITICAL, WARNING
+from raftd.node.admin.reports import ClusterStatus
+from raftd.node.node import Node
+from raftd.raft.state import Role
+from raftd.state_machine.kv import commands, queries
+
+if TYPE_CHECKING:
+    from raftd.exposition import Metric
+
+ROLES = (*(role.value for role in Role), "learner", "removed")
+
+
+class Metrics:
+    def __init__(self, node: Node, health: Health, watches: Watches) -> None:
+        self._node = node
+        self._health = health
+        self._watches = watches
+        self._usage = Usage()
+        self.requests = {protocol: no_results() for protocol in PROTOCOLS}
+
+    @property
+    def is_live(self) -> bool:
+        """The same condition as for systemd's watchdog."""
+        return self._node.makes_progress
+
+    async def collect(
+        self, *, caller: Caller, timeout: float = 1.0
+    ) -> tuple[list[Metric], ClusterStatus]:
+        """Works without a quorum. What is not known after `timeout` seconds is left out."""
+        check(caller, Action.INSPECT)
+        core = self._node.core
+        samples = Samples(cluster_id=core.disk.identity.cluster_id.hex()[:8], node=self._node.name)
+        self._add_node(samples)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._usage.add_to, samples, core, timeout)
+            nursery.start_soon(self._add_store, samples, caller, timeout)
+            status = await self._health.status(caller=caller, timeout=timeout)
+        _add_cluster(samples, status)
+        return samples.metrics(), status
+
+    def _add_node(self, samples: Samples) -> None:
+        report, timings = self._node.report(), self._node.core.timings
+        samples.add("info", 1, version=report.version)
+        samples.add("time_seconds", report.time_ms / 1000)
+        samples.add("uptime_seconds", report.uptime_ms / 1000)
+        for role in ROLES:
+            samples.add("role", role == report.role, role=role)
+        samples.add("term", report.term)
+        samples.add("drained", report.drained)
+        samples.add("feature_level", report.feature_level)
+        samples.add("commit_index", report.commit_index)
+        samples.add("applied_index", report.applied_index)
+        samples.add("snapshot_index", report.snapshot_index)
+        samples.add("watchers", self._watches.count)
+        samples.add_histogram("commit_duration_seconds", timings.commit)
+        samples.add_histogram("fsync_duration_seconds", timings.fsync)
+        samples.add_histogram("event_loop_delay_seconds", timings.loop_delay)
+        for reason, count in self._node.recorder.elections.items():
+            samples.add("elections_total", count, reason=reason)
+        for protocol, results in self.requests.items():
+            for result, count in results.items():
+                samples.add("requests_total", count, protocol=protocol, result=result)
+
+    async def _add_store(self, samples: Samples, caller: Caller, timeout: float) -> None:
+        """A node that is not ready says nothing about the store, which may be long out of date."""
+        is_ready = False
+        with trio.move_on_after(timeout), suppress(CallFailed):
+            is_ready = await self._health.why_not_ready(caller=caller, timeout=timeout) is None
+            if is_ready:
+                workloads = await self._health.workloads(caller=caller, timeout=timeout)
+                _add_workloads(samples, workloads)
+                query, reader = commands.encode(queries.Leases()), caller.reader
+                answer = await self._node.read(query, stale=True, timeout=timeout, reader=reader)
+                samples.add("leases", len(decode_answer(answer).leases))
+        samples.add("ready", is_ready)
+
+
+def _add_cluster(samples: Samples, status: ClusterStatus) -> None:
+    samples.add("writable", status.writable)
+    samples.add("voters", status.voters)
+    samples.add("failures_tolerated", status.failures_tolerated)
+    for member in status.members:
+        samples.add("member_up", member.reachable, member=member.name)
+        if member.behind is not None:
+            samples.add("member_lag_entries", member.behind, member=member.name)
+    for severity in (CRITICAL, WARNING):
+        count = sum(each.severity == severity for each in status.findings)
+        samples.add("findings", count, severity=severity)
+    for each in status.findings:
+        samples.add("finding", 1, code=each.code, severity=each.severity, subject=each.subject)
+
+
+def _add_workloads(samples: Samples, workloads: Workloads) -> None:
+    samples.add("units", len(workloads.units))
+    for unit, claims in workloads.units.items():
+        holder = claims[0].node if claims else None
+        if holder is not None:
+            samples.add("unit_holder", 1, unit=unit, member=holder)
+        running = {
+            each.node for each in claims if each.state.startswith(RUNS) or each.state == HELD
+        }
+        waiting = {each.node for each in claims if each.state.startswith(WAITS)}
+        samples.add("unit_running", holder in running, unit=unit)
+        samples.add("unit_standbys", len(waiting - {holder}), unit=unit)
+    samples.add("jobs", len(workloads.jobs))
+    for job, run in workloads.jobs.items():  # the label "job" is Prometheus' own
+        samples.add("job_last_start_timestamp_seconds", run.started_ms / 1000, name=job)
+        samples.add("job_period_seconds", run.every_ms / 1000, name=job)
+        samples.add("job_failed", run.result not in {None, SUCCESS}, name=job)

@@ -1,0 +1,55 @@
+"""`Usage.add_to`: the disk space, memory and CPU time that the node uses."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from raftd.api.metrics.families import Samples
+from raftd.node.core import Core
+from raftd.scheduler.promise import Promise
+
+_DIRECTORIES = {"log": "wal", "snapshots": "snapshots", "state": "state"}
+
+Sizes = tuple[dict[str, int], int]
+"""Of the parts of the data directory, and of the free space."""
+
+
+class Usage:
+    def __init__(self) -> None:
+        self._sizes: Promise[Sizes] | None = None
+
+    async def add_to(self, samples: Samples, core: Core, timeout: float) -> None:
+        """What cannot be read in time is left out. A disk that hangs blocks only one thread."""
+
+        async def measure() -> Sizes:
+            return await core.scheduler.in_thread(_sizes, core.disk.path)
+
+        samples.add("process_cpu_seconds_total", time.process_time())
+        with suppress(OSError):
+            samples.add("process_resident_memory_bytes", _resident_bytes())
+        if self._sizes is None or self._sizes.is_done:
+            self._sizes = core.scheduler.in_task(measure, failures=(Exception,))
+        with trio.move_on_after(timeout), suppress(OSError):
+            parts, free = await self._sizes
+            samples.add("disk_free_bytes", free)
+            for part, size in parts.items():
+                samples.add("data_bytes", size, part=part)
+
+
+def _resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+def _sizes(data: Path) -> Sizes:
+    parts = dict.fromkeys(_DIRECTORIES, 0)
+    for part, directory in _DIRECTORIES.items():
+        for file in (data / directory).rglob("*"):
+            with suppress(FileNotFoundError):
+                parts[part] += file.stat().st_size
+    disk = os.statvfs(data)
+    return parts, disk.f_bavail * disk.f_frsize

@@ -1,0 +1,33 @@
+"""The table [metrics] of the configuration: `CHECKS` for its settings, `Metrics` for the values."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftd.config.settings import Check, Wrong, show
+from raftd.config.urls import Url, urls
+
+_EXAMPLE = 'write "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a list of these'
+
+
+class Metrics(msgspec.Struct, frozen=True):
+    """The port is off while `listen` is empty."""
+
+    listen: tuple[Url, ...] = ()
+
+
+def _listen(value: object) -> tuple[Url, ...]:
+    """Raises Wrong."""
+    given = [] if value == "" else value if isinstance(value, list) else [value]
+    if not all(isinstance(each, str) for each in given):
+        raise Wrong(f"{show(value)} is not an address; {_EXAMPLE}")
+    try:
+        found = urls([each if "://" in each else f"http://{each}" for each in map(str, given)])
+    except Wrong as error:
+        raise Wrong(f"{str(error).rpartition(';')[0]}; {_EXAMPLE}") from None
+    if any(url.is_encrypted for url in found):
+        raise Wrong("this port has no TLS; write http://, or use `raftctl metrics --file`")
+    return found
+
+
+CHECKS: dict[str, Check] = {"listen": _listen}

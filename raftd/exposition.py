@@ -1,0 +1,43 @@
+"""Metrics as the socket has them (`Metric`), and in Prometheus' text format (`as_text`).
+
+Only the metrics port and `raftctl metrics` load this module. Others import its types for mypy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TypedDict
+
+import prometheus_client
+
+CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
+
+
+class Sample(TypedDict):
+    name: str
+    labels: dict[str, str]
+    value: float
+
+
+class Metric(TypedDict):
+    name: str
+    kind: str
+    help: str
+    samples: list[Sample]
+
+
+class _Collector:
+    def __init__(self, metrics: Iterable[Metric]) -> None:
+        self._metrics = metrics
+
+    def collect(self) -> Iterator[prometheus_client.Metric]:
+        for each in self._metrics:
+            name = each["name"].removesuffix("_total")
+            family = prometheus_client.Metric(name, each["help"], each["kind"])
+            for sample in each["samples"]:
+                family.add_sample(sample["name"], sample["labels"], sample["value"])
+            yield family
+
+
+def as_text(metrics: Iterable[Metric]) -> bytes:
+    return prometheus_client.generate_latest(_Collector(metrics))

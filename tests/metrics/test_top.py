@@ -1,0 +1,62 @@
+"""The figures and the layout of `raftctl top`."""
+
+import io
+import math
+
+import pytest
+from rich.console import Console
+
+from raftctl import findings
+from raftctl.text import columns
+from raftctl.top import view
+from raftctl.top.trends import Rates, Reading, between, quantile
+from raftd.api.metrics.families import Samples
+from raftd.node.timings import Histogram
+
+NAME = "[/red]:smile:\x1b[2J" + "長" * 60
+
+
+def reading(seconds, commits):
+    samples, histogram = Samples(), Histogram()
+    for each in commits:
+        histogram.observe(each)
+    samples.add("uptime_seconds", seconds)
+    samples.add("requests_total", len(commits), result="ok")
+    samples.add_histogram("commit_duration_seconds", histogram)
+    for name in ("fsync_duration_seconds", "event_loop_delay_seconds"):
+        samples.add_histogram(name, Histogram())
+    for number in range(30):
+        samples.add("unit_running", number != 29, unit=f"u{number}" + "x" * 99)
+        samples.add("unit_standbys", 1, unit=f"u{number}" + "x" * 99)
+    status = {
+        "node": "n0",
+        "writable": False,
+        "reason": NAME,
+        "members": [{"name": f"n{n}", "role": "follower", "reachable": n < 8} for n in range(9)],
+        "findings": [findings.make("job-failed", "warning", NAME, NAME, "")] * 30,
+    }
+    return Reading({"metrics": samples.metrics(), "status": status})
+
+
+def test_rates_and_latencies_are_those_of_the_interval():
+    rates = between(reading(1, [9] * 50), reading(3, [9] * 50 + [0.003] * 100))
+    assert rates == Rates(50, 0, 0, 0, pytest.approx(3.98), None, None)
+    assert quantile(0.99, {1: 0, 2: 0, math.inf: 5}) == 2
+
+
+def test_sparklines():
+    assert view.sparkline([0, 1, None, 50, 100], view.BLOCKS) == "▁▂ ▅█"
+    assert view.sparkline([0, 0], view.ASCII_BLOCKS) == "__"
+
+
+@pytest.mark.parametrize("size", [(80, 24), (200, 60), (30, 10), (1, 10)])
+def test_a_crowded_screen_fits_and_shows_the_trouble(size):
+    console = Console(file=io.StringIO(), width=size[0], color_system=None)
+    history = [Rates(0)] * 300 + [Rates(5)]
+    console.print(view.screen(reading(1, []), history, size, view.BLOCKS))
+    text = console.file.getvalue()
+    assert len(text.splitlines()) == size[1]
+    assert max(map(columns, text.splitlines())) <= size[0]
+    if size[0] >= 80:
+        for part in ("no answer", "not running", "job-failed  [/red]:smile:\\x1b[2J", "▁█"):
+            assert part in text
