@@ -160,7 +160,10 @@ def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[st
     if not verified:
         raise WrongCertificate("it has shown none")
     chain = tuple(ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in verified)
-    return chain, [each.get_info() for each in verified]
+    try:
+        return chain, [each.get_info() for each in verified]
+    except ValueError:
+        raise WrongCertificate("its names cannot be read: they must be ASCII or UTF-8") from None
 
 
 def check_certificate(certificate: bytes) -> None:

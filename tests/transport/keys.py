@@ -11,12 +11,12 @@ from raftd.transport.trust import OwnKey, Trust
 
 
 @cache
-def key_of(name, number=0, *, ca=False, signer=None):
+def key_of(name, number=0, *, ca=False, signer=None, more=""):
     """All keys of one name have the same subject, and nothing else that tells them apart."""
     command = (
         "openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
         f" -keyout - -days 9 -subj /CN={name} -addext basicConstraints=CA:{str(ca).upper()}"
-        " -addext subjectKeyIdentifier=none -addext authorityKeyIdentifier=none"
+        f" -addext subjectKeyIdentifier=none -addext authorityKeyIdentifier=none {more}"
     ).split()
     with x509.as_file(pem(signer) + signer.key if signer else "") as file:
         made = subprocess.run(

@@ -87,6 +87,13 @@ async def test_a_member_cannot_answer_for_another():
         assert (await trouble(a, "c", b.address)).endswith("it is for 'b', not for 'c'")
 
 
+async def test_a_certificate_that_python_cannot_decode_ends_no_node():
+    key = key_of("b", more="-addext subjectAltName=DER:30038201e4")  # a host name in Latin-1
+    async with member("a", Trust({key.certificate: "b"})) as a, member("b", listing("a")) as b:
+        b.use_key(key)
+        await assert_locked_out(a, "b", b, "its names cannot be read: they must be ASCII or UTF-8")
+
+
 async def test_a_node_changes_its_key():
     old, new, senders = key_of("b"), key_of("b", 1), []
     async with pair(senders=senders) as (a, b):
