@@ -42,13 +42,14 @@ async def queueing(
     resume: int | None = None,
     has_left: Callable[[], bool] = lambda: True,
     holders: int = 1,
+    process: bytes = b"7 job",
 ) -> AsyncIterator[Session]:
     """A client on this host that wants the lock."""
     leases = leases_of(host)
     async with leases.session(
         caller=Caller(USER), timeout=5, resume=resume, has_left=has_left
     ) as session:
-        with locks_of(host).queue(LOCK, session, b"7 job", caller=Caller(USER), holders=holders):
+        with locks_of(host).queue(LOCK, session, process, caller=Caller(USER), holders=holders):
             yield session
 
 
@@ -90,6 +91,16 @@ async def test_sessions_get_a_lock_one_after_the_other(
                 assert done.succeeded == is_taken
         await trio.sleep(0.1)
         assert await locks_of(one).list(None, stale=False, caller=Caller(0), timeout=5) == ()
+
+
+async def test_a_value_that_is_a_number_allows_no_more_holders(autojump_clock, tmp_path):
+    """Candidates in etcd's elections often have such values."""
+    async with running(tmp_path, 1) as cluster:
+        host = await cluster.leader()
+        async with queueing(host, process=b"2") as first, queueing(host, process=b"3") as second:
+            assert (await place(first), await place(second)) == (0, 1)
+            found = await locks_of(host).list(LOCK, stale=False, caller=Caller(0), timeout=5)
+            assert [(each.process, each.before) for each in found] == [(b"2", 0), (b"3", 1)]
 
 
 async def test_a_lock_is_held_since_the_one_before_has_left(

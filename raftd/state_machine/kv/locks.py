@@ -39,6 +39,11 @@ def value_of(process: bytes, holders: int) -> bytes:
 
 def _parts_of(value: bytes) -> tuple[bytes, int]:
     """The arguments of `value_of`."""
+    return _parts_as_released(value) if b"\0" in value else (value, 1)
+
+
+def _parts_as_released(value: bytes) -> tuple[bytes, int]:
+    """It also takes a bare number for that of the holders. Results of commands depend on this."""
     process, _, holders = value.rpartition(b"\0")
     if holders.isdigit() and 1 < int(holders[:_DIGITS]) <= MAX_HOLDERS and len(holders) <= _DIGITS:
         return process, int(holders)
@@ -80,25 +85,27 @@ class Holders:
             reason = f"more than {self._most} keys begin with the names of these locks"
             raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: compare fewer locks at a time")
         holds: dict[int, bool] = {}
-        for older, (token, _, holders) in enumerate(_queue(self._cursor, lock, MAX_HOLDERS)):
-            holds.setdefault(token, older < holders)
+        for older, (token, _, end) in enumerate(_queue(self._cursor, lock, MAX_HOLDERS)):
+            holds.setdefault(token, older < _parts_as_released(end)[1])
         return min(holds, default=0), {token for token, has in holds.items() if has}
 
 
-def _queue(cursor: sqlite3.Cursor, lock: bytes, most: int = -1) -> list[tuple[int, int, int]]:
-    """See `Queued`."""
+def _queue(cursor: sqlite3.Cursor, lock: bytes, most: int = -1) -> list[tuple[int, int, bytes]]:
+    """Token, lease and the end of the value of each claim, the oldest first."""
     keys, limits = bounds(lock + b"/")
     rows = cursor.execute(
         f"SELECT created, lease, {_END_OF_VALUE} FROM items WHERE {keys} AND {_IS_FOR_LOCK}"  # noqa: S608
         " ORDER BY created, key LIMIT ?",
         (*limits, len(lock) + 2, most),
     )
-    return [(token, lease, _parts_of(end or b"")[1]) for token, lease, end in rows]
+    return [(token, lease, end or b"") for token, lease, end in rows]
 
 
 def find(cursor: sqlite3.Cursor, wanted: Locks | Queue, applied_index: int) -> Claims | Queued:
     if isinstance(wanted, Queue):
-        return Queued(tuple(_queue(cursor, wanted.lock)), applied_index)
+        rows = _queue(cursor, wanted.lock)
+        claims = tuple((token, lease, _parts_of(end)[1]) for token, lease, end in rows)
+        return Queued(claims, applied_index)
     return Claims(tuple(_claims(cursor, wanted.lock)), applied_index)
 
 
