@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import trio
 
+from raftd.config.credentials import CredentialsError
 from raftd.node.keys import renewal
 from raftd.raft.changes import AddMember, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
 from raftd.raft.key_changes import RenewKeys
@@ -207,6 +208,22 @@ async def power_loss_after_each_step_of_a_renewal(stage):
         await on(stage, victim)
     await stage.world.keys.demand_election([leader.name, host.name])
     demand(has_new_key(victim), "a renewal continues")
+
+
+@story()
+async def new_key_cannot_be_loaded_at_first(stage):
+    leader, victim, _ = await nodes(stage)
+    renewing = victim.node.keys._renewal
+
+    def fail_once(key):
+        renewing._use_key = victim.port.use_key
+        raise CredentialsError("too many open files in system")
+
+    renewing._use_key = fail_once
+    await change(leader, RenewKeys())
+    await trio.sleep(15)
+    (listed,) = stage.world.leader().state.configuration.keys[victim.name].certificates
+    demand(has_new_key(victim) and victim.port.shown.certificate == listed, "a renewal continues")
 
 
 @story()

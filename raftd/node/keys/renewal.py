@@ -43,6 +43,7 @@ class Renewal:
         self._store = peers.trusted.store
         self._members = members
         self._use_key = use_key
+        self._shown = self._store.keyring.key
         self._timeout = core.settings.raft.election_timeout[1]
         self.warning: str | None = None
         """Why the renewal does not go on."""
@@ -79,6 +80,7 @@ class Renewal:
 
     async def _step(self, roster: Roster, listed: tuple[bytes, ...]) -> str | None:
         """Take the next step, or return what it waits for."""
+        self._show_saved_key()  # if that has failed, the old certificate must stay listed
         keyring = self._store.keyring
         new = keyring.next_key
         if len(listed) == 1:
@@ -95,9 +97,16 @@ class Renewal:
         if (reason := self._open_token()) is not None:
             return reason
         await self._trusted.save(key=new, next_key=None, since_ms=self._now_ms())
-        self._use_key(new)
-        log.info("%s has a new key: %s", self._state.name, fingerprint(new.certificate).hex())
+        self._show_saved_key()
         return None
+
+    def _show_saved_key(self) -> None:
+        """Raises CredentialsError."""
+        key = self._store.keyring.key
+        if key is not None and key != self._shown:
+            self._use_key(key)
+            self._shown = key
+            log.info("%s has a new key: %s", self._state.name, fingerprint(key.certificate).hex())
 
     async def _without(self, roster: Roster) -> list[str]:
         """The members that may not have saved the roster's entry. Those that join later get a newer
