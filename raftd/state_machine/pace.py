@@ -64,11 +64,18 @@ def in_time(connection: sqlite3.Connection, work: Callable[..., T], *args: objec
     deadline = _deadline.get()
     if deadline is None:
         return work(*args)
-    connection.set_progress_handler(lambda: thread_time() > deadline, _STEPS)
+    is_over = False
+
+    def must_stop() -> bool:
+        nonlocal is_over
+        is_over = thread_time() > deadline
+        return is_over
+
+    connection.set_progress_handler(must_stop, _STEPS)
     try:
         return work(*args)
-    except sqlite3.OperationalError as error:
-        if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_INTERRUPT:
+    except sqlite3.Error as error:
+        if is_over:  # while SQLite compiles a statement, the error is not always SQLITE_INTERRUPT
             raise _TooSlow from error
         raise
     finally:
