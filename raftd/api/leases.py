@@ -1,4 +1,4 @@
-"""Leases, and the sessions that this node keeps alive for its clients: `Leases`.
+"""Grants and ends leases, and opens sessions for the clients of this node: `Leases`.
 
     async with leases.session(caller=caller, timeout=5) as session:
         tell(session.held)  # its id, its TTL, and until when it can be relied on
@@ -8,21 +8,18 @@
 Who holds something until a time must stop relying on it then, and nobody else gets it before. That
 time is `until_ms`, on the host's CLOCK_BOOTTIME, which goes on while the machine sleeps. It is one
 TTL after the newest keep-alive that was answered was sent. raftd.node.requests.leases has the other
-half: the leader, which ends a lease some time after that.
-
-One task keeps all sessions alive, with at most one message in each tick of the shortest one. While
-there is no session, it does not exist.
+half: the leader, which ends a lease some time after that. keeper.py sends the keep-alives.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 
 import trio
 
-from raftd.api import ttls
+from raftd.api import keeper, ttls
 from raftd.api.access import (
     DAEMON,
     Action,
@@ -37,7 +34,6 @@ from raftd.api.sessions import Held, Session
 from raftd.api.store import Store, decode_answer
 from raftd.errors import (
     Busy,
-    CallFailed,
     Code,
     Invalid,
     LeaseLost,
@@ -50,22 +46,14 @@ from raftd.node.requests.lease_times import MARGIN, MARGIN_PART, tick
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke
 from raftd.state_machine.kv.queries import Lease, LeasesFound
-from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
 
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
-ANSWER_TIMEOUT = 5.0
-"""Seconds that the leader has for an answer. A late one is still of use."""
 ATTEMPT_TICKS = 5
-"""The same for a single keep-alive, which is sent again only after that."""
-LAST_TIMEOUT = 1.0
-"""Seconds that the last keep-alive before a stop may take."""
-TOLD_AT_ONCE = 128
-"""Sessions that hear of an answer in one turn of the event loop."""
+"""Ticks that the leader has to answer a single keep-alive, before it is sent again."""
 FILE_INTERVAL = 0.1
 """Seconds between two looks at a file whose client has left."""
 CLOCK = time.CLOCK_BOOTTIME
-_GONE = "it has ended, or was revoked"
 
 
 def boot_time() -> float:
@@ -85,12 +73,8 @@ class Leases:
     ) -> None:
         self._node = node
         self._store = store
-        self._boot_clock = boot_clock
+        self._keeper = keeper.Keeper(node, boot_clock)
         self.files = files or SessionFiles(None)
-        self._sessions: dict[int, Session] = {}
-        self._is_running = False
-        self._pause = trio.CancelScope()
-        """Ends when the sessions must be looked at again."""
         self._is_stopping = False
 
     @property
@@ -120,7 +104,7 @@ class Leases:
     async def grant_as(self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
         """The same with this id; 0: the revision of the grant."""
         grant = LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease)
-        sent = self._boot_clock()
+        sent = self._keeper.boot_clock()
         granted = await self._store.change(grant, caller=caller, timeout=timeout)
         return Held.since(sent, lease or granted.revision, grant.ttl_ms)
 
@@ -139,13 +123,13 @@ class Leases:
         deadline = trio.current_time() + timeout
         found = await self._find_all(ids, caller, timeout)
         ttls_ms = {each.id: each.ttl_ms for each in found}
-        gone = dict.fromkeys(ids, _GONE)
+        gone = dict.fromkeys(ids, keeper.GONE)
         if not ttls_ms:
             return {**gone}
         shortest = tick(min(ttls_ms.values()))
         patience, pause = ATTEMPT_TICKS * shortest, shortest / 2
         while True:
-            sent = self._boot_clock()
+            sent = self._keeper.boot_clock()
             left = max(0.0, deadline - trio.current_time())
             try:
                 answer = await self._node.leases.keep_alive([*ttls_ms], min(left, patience))
@@ -161,11 +145,11 @@ class Leases:
                 told = {
                     each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen
                 }
-                return {**gone, **held, **_lost(answer), **told}
+                return {**gone, **held, **keeper.lost_in(answer), **told}
 
     def is_fresh(self, held: Held) -> bool:
         """Whether a holder that counts the TTL from now on stays within the leader's margin."""
-        age = self._boot_clock() - (held.until_ms - held.ttl_ms) / 1000
+        age = self._keeper.boot_clock() - (held.until_ms - held.ttl_ms) / 1000
         return age <= min(MARGIN, held.ttl_ms / 1000 / MARGIN_PART) / 2
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
@@ -174,7 +158,7 @@ class Leases:
             return False
         change = self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
         existed = (await change).existed
-        self._lose(lease, _GONE)
+        self._keeper.lose(lease, keeper.GONE)
         return existed
 
     async def close(self, lease: int, reason: str, *, caller: Caller, timeout: float) -> bool:
@@ -251,28 +235,19 @@ class Leases:
                 await self._make_file(held.id)
         else:
             held = await self._resume(resume, caller, timeout)
-        session = self._begin(held)
+        session = self._keeper.begin(held)
         try:
             yield session
         finally:
             if held.id in self.files:
                 self._node.core.scheduler.in_task(self._outlast, session, caller)
-            elif self._sessions.get(held.id) is session:
-                del self._sessions[held.id]
+            elif self._keeper.sessions.get(held.id) is session:
+                del self._keeper.sessions[held.id]
                 if has_left() and not (keep or self._is_stopping):
                     self._give_back(held, caller)
 
     def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
         ttls.check_session(ttl_ms, reserve_ms, self._election_ms)
-
-    def _begin(self, held: Held) -> Session:
-        self._lose(held.id, "it was resumed on another connection")
-        session = self._sessions[held.id] = Session(held)
-        self._pause.deadline = min(self._pause.deadline, trio.current_time() + tick(held.ttl_ms))
-        if not self._is_running:
-            self._is_running = True
-            self._node.core.scheduler.in_task(self.run)
-        return session
 
     def _give_back(self, held: Held, caller: Caller) -> None:
         """Nobody waits for this. If it fails, the lease ends in time."""
@@ -289,16 +264,16 @@ class Leases:
         """Keep the sessions alive whose files are locked since before this daemon was started.
         Until its client resumes it, each is kept alive as often as the shortest would need."""
         for lease in self.files.find():
-            session = self._begin(Held(lease, self.least_ttl_ms, 0))
+            session = self._keeper.begin(Held(lease, self.least_ttl_ms, 0))
             self._node.core.scheduler.in_task(self._outlast, session, DAEMON)
 
     async def _outlast(self, session: Session, caller: Caller) -> None:
         """The client has left, but it may have passed on the lock on its file."""
-        while (current := self._sessions.get(session.id)) is session:
+        while (current := self._keeper.sessions.get(session.id)) is session:
             if self._is_stopping:
                 return  # the next daemon goes on
             if not self.files.is_locked(session.id):
-                del self._sessions[session.id]
+                del self._keeper.sessions[session.id]
                 self._give_back(session.held, caller)
                 break
             await trio.sleep(FILE_INTERVAL)
@@ -310,62 +285,13 @@ class Leases:
         """How old the lease is can only be known after a new keep-alive."""
         found = await self._find(lease, caller, timeout)
         if found is not None and found.id != found.granted:
-            raise LeaseLost(lease, _GONE)
+            raise LeaseLost(lease, keeper.GONE)
         if found is not None and found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
         return await self.keep_alive(lease, caller=caller, timeout=timeout)
-
-    async def run(self) -> None:
-        """Keep the sessions alive, as long as there are some. The first one starts this."""
-        while self._sessions:
-            now_ms = self._boot_clock() * 1000
-            due = [each.id for each in self._sessions.values() if each.is_due(now_ms)]
-            if due:
-                self._node.core.scheduler.in_task(self._keep_alive, due)
-            shortest = min(each.held.ttl_ms for each in self._sessions.values())
-            with trio.move_on_at(trio.current_time() + tick(shortest)) as self._pause:
-                await self._until_new_leader()
-        self._is_running = False
 
     async def keep_before_stopping(self) -> None:
         """The daemon is about to stop. Keep all sessions alive once more, so that their clients
         have as much time as possible to resume them. From now on none is revoked."""
         self._is_stopping = True
-        with trio.move_on_after(LAST_TIMEOUT):
-            await self._keep_alive([*self._sessions])
-
-    async def _until_new_leader(self) -> None:
-        state = self._node.core.state
-        known = state.current_term if state.leader is not None else None
-        while state.leader is None or state.current_term == known:
-            await self._node.core.roles_changed.park()
-
-    async def _keep_alive(self, sessions: Sequence[int]) -> None:
-        """Ask the leader, if there is something to ask, and tell the sessions."""
-        ids = sessions[:MAX_KEPT_ALIVE]
-        sent = self._boot_clock()
-        if ids:
-            with suppress(CallFailed):  # silence is not a loss
-                answer = await self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
-                await self._tell(ids, sent, _lost(answer))
-
-    async def _tell(self, ids: Sequence[int], sent: float, lost: Mapping[int, str]) -> None:
-        """Each session wakes a task, so thousands take several turns of the event loop."""
-        for count, id_ in enumerate(ids, 1):
-            if id_ in lost:
-                self._lose(id_, lost[id_])
-            elif id_ in self._sessions:
-                self._sessions[id_].renew(sent)
-            if count % TOLD_AT_ONCE == 0:
-                await trio.lowlevel.checkpoint()
-
-    def _lose(self, lease: int, reason: str) -> None:
-        session = self._sessions.pop(lease, None)
-        if session is not None:
-            session.lose(reason)
-
-
-def _lost(answer: KeepAliveResponse) -> dict[int, str]:
-    """The leases that cannot be kept alive, and why. If a client has chosen the id of one, the
-    lease that had it first is gone."""
-    return dict.fromkeys((*answer.gone, *dict(answer.chosen)), _GONE) | dict(answer.closed)
+        await self._keeper.keep_all()

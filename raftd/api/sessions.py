@@ -1,6 +1,6 @@
 """`Session`: what the holder of a lease is told as long as it is connected.
 
-raftd.api.leases keeps sessions alive, and raftd.api.locks says which of them hold a lock.
+raftd.api.keeper keeps sessions alive, and raftd.api.locks says which of them hold a lock.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ import trio.lowlevel
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api import leases as api
+from raftd.api import keeper
 from raftd.api.access import Caller
 from raftd.api.leases import SESSION_TTL_MS, Leases
 from raftd.api.sessions import Held, Session
@@ -274,14 +274,14 @@ async def test_all_sessions_share_one_message_a_second(
             for _ in range(20):
                 nursery.start_soon(hold_one)
         assert asked == [20] * 3
-        await until(lambda: not leases._is_running)
+        await until(lambda: not leases._keeper._is_running)
 
 
 async def test_many_sessions_hear_of_an_answer_in_several_turns(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of them wakes a task. A leader that wakes thousands at once sends no heartbeats."""
-    monkeypatch.setattr(api, "TOLD_AT_ONCE", 4)
+    monkeypatch.setattr(keeper, "TOLD_AT_ONCE", 4)
     told: list[int] = []
 
     class Turns(trio.abc.Instrument):

@@ -97,7 +97,7 @@ async def served(directory):
     ):
         host, _ = await cluster.followers()
         api = Api(host.node, reload=bool)
-        api.leases._boot_clock = trio.current_time
+        api.leases._keeper.boot_clock = trio.current_time
         await api.endpoints.until_upgraded()
         port = Port(scheduler, api, Etcd(), directory)
         scheduler.in_task(port.serve)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from raftd.api.access import Caller
+from raftd.api.keeper import Keeper
 from raftd.api.leases import Leases
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store
@@ -61,14 +62,20 @@ class WatchedLeases(Leases):
     def __init__(self, locks: Locks, process: Process) -> None:
         clock, world = process.host.lease_clock, process.world
         super().__init__(process.node, Store(process.node), lambda: clock.local(world.now))
+        self._keeper = WatchedKeeper(locks, process, self._keeper.boot_clock)
+
+
+class WatchedKeeper(Keeper):
+    def __init__(self, locks, process, boot_clock):
+        super().__init__(process.node, boot_clock)
         self._locks = locks
         self._process = process
 
     async def _tell(self, ids: Sequence[int], sent: float, lost: Mapping[int, str]) -> None:
         await super()._tell(ids, sent, lost)
         for id_ in ids:
-            if id_ in self._sessions and not self._process.is_dead:
-                self._locks.promise(self._process, self._sessions[id_].held)
+            if id_ in self.sessions and not self._process.is_dead:
+                self._locks.promise(self._process, self.sessions[id_].held)
 
 
 class Locks:

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from raftd.api import leases
+from raftd.api import keeper
 from raftd.api.audience import Audience
 from raftd.api.intervals import Intervals
 from raftd.api.own_writes import OwnWrites
@@ -76,7 +76,7 @@ def remote_progress_too_early(patches):
     "a session takes a new lease with its id for its own", story=stories.id_of_an_ended_session
 )
 def remote_id_revives_a_session(patches):
-    original = patches.set(leases, "_lost", lambda answer: original(replace(answer, chosen=())))
+    original = patches.set(keeper, "lost_in", lambda answer: original(replace(answer, chosen=())))
 
 
 def _unguarded(patches, kind):

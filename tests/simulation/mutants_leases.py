@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import trio
 
+from raftd.api import keeper
 from raftd.api import leases as api
 from raftd.api.access import Caller
 from raftd.api.locks import Locks
@@ -184,24 +185,24 @@ def looks_do_not_scale(patches: Patches) -> None:
     "short sessions are kept alive once a second", story=stories.short_session_and_failing_leaders
 )
 def keep_alives_do_not_scale(patches: Patches) -> None:
-    patches.set(api, "tick", lambda ttl_ms: 1.0)
+    patches.set(keeper, "tick", lambda ttl_ms: 1.0)
 
 
 @mutation("a lease is counted from the arrival of the answer", story=stories.slow_answers)
 def lease_counts_from_the_answer(patches: Patches) -> None:
     async def keep_alive(self: api.Leases, lease: int, **options: Any) -> Held:
         held = await original(self, lease, **options)
-        return Held.since(self._boot_clock(), lease, held.ttl_ms)
+        return Held.since(self._keeper.boot_clock(), lease, held.ttl_ms)
 
     original = patches.set(api.Leases, "keep_alive", keep_alive)
 
 
 @mutation("a session is counted from the arrival of the answer", story=stories.slow_answers)
 def session_counts_from_the_answer(patches: Patches) -> None:
-    async def tell(self: api.Leases, ids: Sequence[int], _: float, lost: Mapping[int, str]) -> None:
-        await original(self, ids, self._boot_clock(), lost)
+    async def tell(self, ids: Sequence[int], _: float, lost: Mapping[int, str]) -> None:
+        await original(self, ids, self.boot_clock(), lost)
 
-    original = patches.set(api.Leases, "_tell", tell)
+    original = patches.set(keeper.Keeper, "_tell", tell)
 
 
 @mutation("the holder's clock stands still while it sleeps", story=stories.sleeping_leader)
@@ -230,7 +231,7 @@ def resumed_without_a_keep_alive(patches: Patches) -> None:
         found = await self._find(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, "it is gone")
-        return Held.since(self._boot_clock(), lease, found.ttl_ms)
+        return Held.since(self._keeper.boot_clock(), lease, found.ttl_ms)
 
     patches.set(api.Leases, "_resume", resume)
 
