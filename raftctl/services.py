@@ -45,7 +45,7 @@ def finding(node: str | None) -> tuple[str, str] | None:
 
 def state(unit: str, name: str = "ActiveState") -> str:
     """One property of a unit."""
-    return _said("systemctl", "show", "--value", f"--property={name}", unit).strip()
+    return _said("systemctl", "show", "--value", f"--property={name}", "--", unit).strip()
 
 
 def names(start: str) -> list[str]:
@@ -67,6 +67,15 @@ def last_line(unit: str) -> str:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
     lines = _said("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
     return cut(clean(lines[0]), _LONGEST, "...")
+
+
+def last_errors(unit: str) -> list[str]:
+    """What the processes of a unit that has failed on this host logged last. Needs permission."""
+    if state(unit) != "failed" or not (run := state(unit, "InvocationID")):
+        return []
+    options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
+    said = _said("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
+    return [cut(clean(line), _LONGEST, "...") for line in said.splitlines()]
 
 
 def _said(*command: str) -> str:

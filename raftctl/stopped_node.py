@@ -77,9 +77,17 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
             yield make("config-invalid", CRITICAL, name, error, f"editor {quote(str(file))}")
             return
         rows = (line.partition(" ") for line in shown.splitlines())
-        for directory in (Path(value.strip()) for key, _, value in rows if key == "data_dir"):
-            if directory.exists():
-                yield from _data(name, directory, reads_data=reads_data)
+        settings = {key: value.strip() for key, _, value in rows}
+        directory = Path(settings["data_dir"])
+        if "own_keys" in settings and not (directory / "keys").exists():
+            cause = (
+                f"{directory} was wiped, or its disk is not mounted. If the data are gone, run"
+                f" `raftctl members remove {name}` and `raftctl members add {name} ADDRESS` on"
+                " another member, and `raftd join` here"
+            )
+            yield make("data-lost", CRITICAL, name, cause, f"ls -la {quote(str(directory))}")
+        elif directory.exists():
+            yield from _data(name, directory, reads_data=reads_data)
     except (OSError, subprocess.TimeoutExpired) as problem:
         cause = f"its files could not be checked: {problem}"
         yield make("not-checked", WARNING, name, cause, f"raftd check-config {quote(str(file))}")

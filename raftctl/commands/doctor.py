@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl import check, findings, stopped_node
+from raftctl import check, findings, services, stopped_node
 from raftctl.commands.status import fetch
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -20,6 +20,8 @@ from raftctl.text import clean
 if TYPE_CHECKING:
     from raftctl.answers import Status
 
+_OF_UNITS = {"service-down", "service-no-standby", "standby-broken"}
+"""The daemon may not read the journal, so this command adds it to these findings."""
 _EXAMPLES = """
 raftctl doctor
 raftctl doctor -o json | jq -r '.findings[].code'
@@ -55,6 +57,9 @@ def doctor(session: Session, config: Path | None) -> int:
         found = [each for file in files for each in stopped_node.examine(file, failure)]
     else:
         found = findings.of(status)
+        for each in found:
+            if each["code"] in _OF_UNITS and (lines := services.last_errors(each["subject"])):
+                each["cause"] += f". Its last log lines on {status['node']}: {' | '.join(lines)}"
         answered = [each["name"] for each in status["members"] if each["reachable"]]
     state, printer = check.state_of(found), session.printer
     if session.json:

@@ -28,6 +28,11 @@ def health(host):
     return Api(host.node, reload=bool).health
 
 
+def later(cluster, seconds):
+    for host in cluster.hosts.values():
+        host.clock_error += seconds
+
+
 async def found(host):
     status = await health(host).status(caller=DAEMON)
     return {(each.code, each.subject): each for each in status.findings}
@@ -37,10 +42,16 @@ async def found(host):
 async def test_a_healthy_cluster_has_none(tmp_path, count):
     async with running(tmp_path, count) as cluster:
         await (await cluster.leader()).put("a", "1")
-        await trio.sleep(40)
+        await trio.sleep(1)
+        later(cluster, 40)
         for host in cluster.hosts.values():
             assert await found(host) == {}
             assert await health(host).why_not_ready() is None
+
+
+async def test_a_quorum_in_which_nobody_may_lead(tmp_path):
+    async with running(tmp_path, 2, priorities={"n1": 0, "n2": 0}) as cluster:
+        assert "priority 0" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
 
 
 async def test_a_partition_from_both_sides(tmp_path):
@@ -48,7 +59,8 @@ async def test_a_partition_from_both_sides(tmp_path):
         away, other = await cluster.followers()
         cluster.network.isolate(away.name, cluster.names)
         await other.put("a", "1")
-        await trio.sleep(40)
+        await trio.sleep(3)
+        later(cluster, 40)
         seen = await found(other)
         assert list(seen) == [("member-down", away.name), TIGHT]
         assert [each.blocks_reboot for each in seen.values()] == [False, True]
@@ -56,7 +68,7 @@ async def test_a_partition_from_both_sides(tmp_path):
         assert (await health(away).why_not_ready()).code == "not-ready"
         assert await health(other).why_not_ready() is None
         cluster.network.heal()
-        await trio.sleep(10)
+        await trio.sleep(4)
         assert await found(away) == {}
 
 
@@ -64,7 +76,7 @@ async def test_a_one_way_partition_is_no_dead_member(tmp_path):
     async with running(tmp_path) as cluster:
         leader, (deaf, other) = await cluster.leader(), await cluster.followers()
         cluster.network.addresses[deaf.name] = "nowhere"
-        await trio.sleep(10)
+        await trio.sleep(4)
         for asked in (leader, other, deaf):
             seen = await found(asked)
             assert "one-way" in seen["link-down", deaf.name].cause
@@ -72,14 +84,25 @@ async def test_a_one_way_partition_is_no_dead_member(tmp_path):
             assert (("not-ready", asked.name) in seen) == (asked is deaf)
 
 
+async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(tmp_path):
+    async with running(tmp_path) as cluster:
+        leader, (away, other) = await cluster.leader(), await cluster.followers()
+        cluster.network.isolate(leader.name, [away.name])
+        await trio.sleep(4)
+        seen = await found(other)
+        assert list(seen) == [("link-down", away.name), TIGHT]
+        assert seen[TIGHT].blocks_reboot
+
+
 async def test_followers_that_cannot_reach_each_other(tmp_path):
     async with running(tmp_path) as cluster:
         one, two = await cluster.followers()
         cluster.network.isolate(one.name, [two.name])
-        await trio.sleep(5)
+        await trio.sleep(2.5)
         assert "partial" in (await found(one))["link-down", two.name].cause
 
 
+@pytest.mark.long
 async def test_disks(tmp_path, free_mib):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
@@ -88,13 +111,13 @@ async def test_disks(tmp_path, free_mib):
         assert list(await found(leader)) == [("disk-full", sick.name), TIGHT]
         assert not (await found(sick))[TIGHT].blocks_reboot
         mend()
-        await trio.sleep(5)
+        await trio.sleep(2.5)
         sick.stalled = trio.Event()
         await leader.put("a", "2")
-        await trio.sleep(5)
+        await trio.sleep(2.5)
         assert list(await found(leader)) == [("disk-stalled", sick.name), TIGHT]
         sick.stalled.set()
-        await trio.sleep(5)
+        await trio.sleep(2.5)
         assert list(await found(leader)) == [("disk-slow", sick.name)]
         for _ in range(25):
             await sick.put("a", "3")
@@ -108,9 +131,9 @@ async def test_a_follower_that_applies_nothing(tmp_path):
         leader, (stuck, _) = await cluster.leader(), await cluster.followers()
         async with stuck.node.core.machine_lock:
             await leader.put("a", "1")
-            await trio.sleep(20)
+            await trio.sleep(1)
             assert await found(leader) == {}
-            await trio.sleep(20)
+            later(cluster, 30)
             assert list(await found(leader)) == [("follower-behind", stuck.name)]
 
 
@@ -123,7 +146,7 @@ async def test_a_wiped_node_and_a_diverged_one(tmp_path):
         await cluster.crash(sick.name)
         shutil.rmtree(sick.directory)
         await cluster.start(sick.name)
-        await trio.sleep(10)
+        await trio.sleep(4)
         for asked in (leader, sick):
             assert "wiped" in (await found(asked))["member-refused", sick.name].cause
 

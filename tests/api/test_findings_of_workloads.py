@@ -16,7 +16,7 @@ from raftd.api.api import Api
 from raftd.api.diagnosis import rules
 from raftd.errors import NotPermitted
 from raftd.state_machine.kv.locks import key_of
-from tests.api.test_findings import found, health
+from tests.api.test_findings import found, health, later
 from tests.node.cluster import NOON, running
 
 pytestmark = pytest.mark.usefixtures("autojump_clock", "free_mib")
@@ -29,17 +29,13 @@ UNITS = {
     "part": ((f"{states.PART}fine",), None, False),
     "abandoned": ((), "service-down", False),
     "failed": ((BROKEN, BROKEN), "service-down", False),
+    "retried": ((WAITS, BROKEN), "service-down", False),
     "ailing": ((AILING, WAITS), "service-ailing", False),
     "alone": ((RUNS,), "service-no-standby", True),
     "unfit": ((RUNS, UNFIT, BROKEN), "service-no-standby", True),
     "one-broken": ((RUNS, BROKEN, WAITS), "standby-broken", False),
     "held": ((HELD_SILENT, WAITS), "service-held", True),
 }
-
-
-def later(cluster, seconds):
-    for host in cluster.hosts.values():
-        host.clock_error += seconds
 
 
 async def test_services(tmp_path):
@@ -65,6 +61,7 @@ async def test_services(tmp_path):
             await health(cluster["n1"]).status(caller=Caller.remote("patroni"))
 
 
+@pytest.mark.long
 async def test_jobs(tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
@@ -97,7 +94,7 @@ async def test_jobs(tmp_path):
         assert seen["job-failed", "failed"].host == "n2"
         assert seen["job-lost", "it's rebooted"].command.endswith("""it'"'"'s rebooted'""")
         await cluster.crash("n3")
-        await trio.sleep(25)
+        await trio.sleep(20)
         later(cluster, 2000)
         assert (await found(cluster["n1"])).keys() >= {
             ("job-lost", "silent"),

@@ -188,6 +188,6 @@ def test_a_wrong_number_of_backups_is_refused_before_one_is_made(host: Machine) 
         assert done.stderr.endswith(
             f"raftd-backup: BACKUPS_KEPT is '{kept}', no number from 1 to 9999; nothing was saved\n"
         )
-    assert host.sh("ls -A /var/backups/raftd") == ""
+    assert host.sh("ls -A /var/backups/raftd/node1") == ".failed"
     host.run("env", "BACKUPS_KEPT=1", "/usr/lib/raftd/backup", "node1", user="raftd")
-    assert len(host.sh("ls /var/backups/raftd/node1").splitlines()) == 1
+    assert len(host.sh("ls -A /var/backups/raftd/node1").splitlines()) == 1

@@ -44,3 +44,11 @@ def test_dpkg_after_an_interrupted_step(cluster, raftctl):
 def test_a_unit_that_needs_this_host(cluster, raftctl, monkeypatch):
     monkeypatch.setattr(steps, "why_needed", lambda _, node: f"a.service is held on {node}")
     assert (raftctl(*NEEDED).text, cluster.done) == ("a.service is held on node1\n", [])
+
+
+@pytest.mark.parametrize("blocks", [True, False])
+def test_only_findings_that_say_so_block(cluster, raftctl, blocks):
+    found = {"code": "any", "subject": "a.service", "cause": "is held", "blocks_reboot": blocks}
+    cluster.status["findings"] = [found]
+    assert ("a.service: is held" in raftctl(*NEEDED).text) == blocks
+    assert cluster.done == ([] if blocks else ["take", "drain", "reboot"])

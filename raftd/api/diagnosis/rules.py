@@ -55,30 +55,37 @@ def _service(
         return
     if state.startswith(PART):  # the findings of that set count
         return
-    if not state.startswith(RUNS) and (state != WAITS or now_ms - since_ms > START_MS):
+    # If it fails everywhere, each new attempt must not end the finding for a moment.
+    is_doubtful = now_ms - since_ms > START_MS or (claims[1:] and all(map(_has_failed, claims[1:])))
+    if not state.startswith(RUNS) and (state != WAITS or is_doubtful):
         if state == WAITS:
             state = f"has been starting for {duration(now_ms - since_ms)}"
-        cause = f"runs nowhere: {_states([Claim(node, state, 0), *claims[1:]])}"
-        yield finding("service-down", unit, cause, journal, node)
+        cause = f"runs nowhere; {_states([Claim(node, state, 0), *claims[1:]])}"
+        failed = next((each.node for each in claims if "has failed" in each.state), node)
+        yield finding("service-down", unit, cause, journal, failed)
         return
     if state not in {RUNS, WAITS}:
         yield finding("service-ailing", unit, _states(claims[:1]), journal, node)
     answering = {each.name for each in status.members if each.reachable}
     standbys = [each for each in claims[1:] if each.node in answering]
-    broken = [each for each in standbys if not each.state.startswith((WAITS, HELD, PART))]
+    broken = [each for each in standbys if _has_failed(each)]
     why = f"{_states(broken)}; repair it there, then restart its raftd-elect@ service"
     if len(broken) < len(standbys):
         if broken:
             yield finding("standby-broken", unit, why, journal, broken[0].node)
     elif len(status.members) > 1:
-        cause = f"cannot fail over from {node}: {why if broken else 'no other host runs its agent'}"
+        cause = f"cannot fail over from {node}; {why if broken else 'no other host runs its agent'}"
         command, host = (journal, broken[0].node) if broken else (agents, None)
         host = host or min(answering - {node}, default=None)
         yield finding("service-no-standby", unit, cause, command, host, blocks=is_here)
 
 
+def _has_failed(standby: Claim) -> bool:
+    return not standby.state.startswith((WAITS, HELD, PART))
+
+
 def _states(claims: list[Claim]) -> str:
-    return "; ".join(f"on {each.node} it {each.state}" for each in claims)
+    return "; ".join(f"on {each.node}: {each.state}" for each in claims)
 
 
 def _job(job: str, run: Run, status: ClusterStatus, now_ms: int) -> Iterator[Finding]:

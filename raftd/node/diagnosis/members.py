@@ -65,24 +65,23 @@ class Diagnosis:
                 found += self._member(member)
         found += [*self._quorum(), *self._differences()]
         stopped = {each.subject for each in found if each.code in _EXPLAIN_A_LAG}
-        return ordered(f for f in found if f.code != "follower-behind" or f.subject not in stopped)
+        implied = {("follower-behind", name) for name in stopped}
+        implied |= {("disk-low", each.subject) for each in found if each.code == "disk-full"}
+        return ordered(each for each in found if (each.code, each.subject) not in implied)
 
     def _quorum(self) -> Iterator[Finding]:
         status, reason = self._status, f"cannot write: {self._status.reason}"
         working = [m for m in status.members if m.voter and m.reachable and not m.problem]
         if status.writable:
-            # One or two voters never tolerate a failure. That is a choice, not a fault.
-            if not status.failures_tolerated and len(working) < status.voters:
-                cause = (
-                    f"one more failure stops it: a quorum needs {', '.join(status.must_not_stop)}"
-                )
-                is_needed = status.node in status.must_not_stop
-                yield finding("no-tolerance", CLUSTER, cause, "raftctl status", blocks=is_needed)
+            yield from self._tolerance([each.name for each in working])
             if self._reports[status.node].leader is None:
                 cause = f"cannot serve clients: it does not hear from the leader, {status.leader}"
                 yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
         elif status.removed or not status.members:
             yield finding("not-a-member", status.node, reason, _journal(status.node), status.node)
+        elif status.voters > 1 and not self._refusing and self._reports.keys() == {status.node}:
+            cause = f"{reason}. If the others run, a network partition has isolated {status.node}"
+            yield finding("no-quorum", CLUSTER, cause, "ip route; nft list ruleset", status.node)
         elif len(working) < status.quorum:
             other = next((m.name for m in status.members if m.voter and not m.reachable), None)
             yield finding("no-quorum", CLUSTER, reason, "raftctl doctor", other)
@@ -91,6 +90,17 @@ class Diagnosis:
             may_lead = any(each.priority and not each.drained for each in working)
             command = f"undrain {drained[0]}" if drained and not may_lead else "explain"
             yield finding("no-leader", CLUSTER, reason, f"raftctl {command}")
+
+    def _tolerance(self, working: list[str]) -> Iterator[Finding]:
+        """A voter that answers this node is no help if it does not answer the leader. One or two
+        voters never tolerate a failure: that is a choice, not a fault."""
+        status = self._status
+        left = [name for name in working if self._answered_ms.get(name, 0) <= self._silence_ms]
+        if len(left) < status.voters and status.failures_tolerated <= len(working) - len(left):
+            cause = f"one more failure stops it: a quorum needs {', '.join(left)}"
+            yield finding(
+                "no-tolerance", CLUSTER, cause, "raftctl status", blocks=status.node in left
+            )
 
     def _member(self, member: MemberStatus) -> Iterator[Finding]:
         name, problem = member.name, member.problem or ""
