@@ -18,6 +18,9 @@ from raftd.findings import Finding, finding, ordered
 from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
 
+MONITOR = Caller(DAEMON.uid)
+"""It has the daemon's rights, but its reads wait with those of clients, and delay no lease."""
+
 
 class Health:
     def __init__(self, node: Node, store: Store, locks: Locks) -> None:
@@ -45,19 +48,19 @@ class Health:
             more = list(rules.findings(workloads, status, now_ms))
         return msgspec.structs.replace(status, findings=ordered([*status.findings, *more]))
 
-    async def workloads(self, *, caller: Caller = DAEMON, timeout: float = 1.0) -> Workloads:
+    async def workloads(self, *, caller: Caller = MONITOR, timeout: float = 1.0) -> Workloads:
         """As far as this node has applied the log. Raises CallFailed."""
         with trio.move_on_after(timeout):
             return await Reading(self._store, self._locks, caller, timeout).workloads()
         raise NoQuorum("its state could not be read in time")
 
     async def why_not_ready(
-        self, *, caller: Caller = DAEMON, timeout: float = 1.0
+        self, *, caller: Caller = MONITOR, timeout: float = 1.0
     ) -> Finding | None:
         """None if this node can serve a linearizable read."""
         check(caller, Action.STATUS)
         try:
-            await self._store.get(REBOOT, caller=DAEMON, timeout=timeout)
+            await self._store.get(REBOOT, caller=MONITOR, timeout=timeout)
         except CallFailed as error:
             return self._not_ready(error, "raftctl doctor")
         return None
