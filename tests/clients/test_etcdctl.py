@@ -11,6 +11,7 @@ import pytest
 from tests.clients.programs import SUITES, etcd_program, running
 from tests.etcd.authority import Authority
 from tests.etcd.clients import url_of
+from tests.etcd.test_daemon import raftctl
 from tests.system.cluster import Cluster
 from tests.system.waiting import wait_until
 
@@ -98,15 +99,15 @@ def test_other_commands_name_raftds_way(etcdctl, tmp_path):
 
 
 def test_its_locks_and_those_of_raftctl_exclude_each_other(etcdctl):
-    raftctl = [sys.executable, "-m", "raftctl", "--socket", etcdctl.node.socket, "lock", "job"]
-    with running(*raftctl, "--", "cat", **PIPES) as holder:
+    lock = [sys.executable, "-m", "raftctl", "--socket", etcdctl.node.socket, "lock", "job"]
+    with running(*lock, "--", "cat", **PIPES) as holder:
         etcdctl.queue("job", 1)
         with etcdctl.start("lock job") as waiter:
             key = etcdctl.queue("job", 2)[1]
             assert not select.select([waiter.stdout], [], [], 0.3)[0]
             holder.stdin.close()
             assert waiter.stdout.readline().strip() == key
-            attempt = [*raftctl, "--wait=0", "--", "echo", "ran"]
+            attempt = [*lock, "--wait=0", "--", "echo", "ran"]
             assert subprocess.run(attempt, check=False, **PIPES).stdout == ""
             waiter.terminate()
             waiter.wait()
@@ -140,5 +141,7 @@ def test_tls(version, tmp_path):
     with Cluster(1, etcd=authority.settings()) as alone:
         options = f"--cacert={authority.file}", f"--cert={certificate}", f"--key={key}"
         etcdctl = Etcdctl(version, alone.start()["node1"], *options)
+        assert "permission denied" in etcdctl("get a", fails=True)
+        raftctl(etcdctl.node, "clients add app --all")
         etcdctl("put a", "x" * 1_000_000)
         assert etcdctl("get a") == f"a\n{'x' * 1_000_000}\n"

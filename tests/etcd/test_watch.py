@@ -2,6 +2,8 @@
 
 import json
 
+import trio
+
 from raftd.etcd.json_form import from_json
 from tests.etcd.clients import b64
 
@@ -49,6 +51,19 @@ async def test_progress_comes_after_all_older_events_and_before_all_newer_ones(
     watch.read_on()
     await port.wait()
     assert [each.watch_id for each in watch.responses[2:]] == [1] * 30 + [-1, 0]
+
+
+async def test_new_events_wait_for_progress_also_if_there_is_room(autojump_clock, port):
+    async def slowly(*arguments):
+        await trio.sleep(1)
+        return await page(*arguments)
+
+    await port.call("Put", key=b"old")
+    page, port.port.api.watches.page = port.port.api.watches.page, slowly
+    watch = await port.begin("Watch", create(b"new"), create(b"old", start_revision=1), PROGRESS)
+    await port.call("Put", key=b"new")
+    await port.wait(4)
+    assert [each.watch_id for each in watch.responses[2:]] == [1, -1, 0]
 
 
 async def test_a_watch_that_catches_up_gets_revisions_together(autojump_clock, port):
