@@ -37,10 +37,12 @@ class Format(msgspec.Struct, frozen=True):
 
     def __call__(self, change: Change) -> Events:
         parts, response, size = [], pb.WatchResponse(), 0
+        before: dict[bytes, Item | None] = {}
         for event in change.events:
+            before.setdefault(event.key, event.previous)  # a revision can change a key twice
             if not (self.deletions if event.value is None else self.puts):
                 continue
-            previous = event.previous if self.previous else None
+            previous = before[event.key] if self.previous and event.version != 1 else None
             more = _size(event) + (_size(previous) if previous else 0)
             if self.fragments and size and size + more > MAX_REQUEST_BYTES:
                 response.fragment = True

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from raftd.errors import CallFailed, Code
 from raftd.etcd import lock_guard
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.operations import Translation, assign_of, remove_of, select_of
-from raftd.etcd.status import Failure
+from raftd.etcd.status import LEASE_NOT_FOUND, Failure
 from raftd.state_machine.kv.commands import Assign, Changed, Remove, Select, Transaction
 from raftd.state_machine.kv.queries import Found, Item, Transacted
 
@@ -44,6 +45,9 @@ def _guard(select: Select, call: Call, found: Found) -> None:
 
 def put(call: Call, request: Message) -> None:
     assign = assign_of(request)
+    if assign.keep_value and assign.lease:
+        call.spawn(partial(_change_lease, call, assign))
+        return
     if assign.previous or assign.keep_value or assign.keep_lease:
         _transact(call, Transaction((), (assign,)), partial(_reply_one, pb.PutResponse, _fill_put))
         return
@@ -51,6 +55,23 @@ def put(call: Call, request: Message) -> None:
         assign.key, assign.value, assign.lease, caller=call.caller, timeout=call.timeout
     )
     call.answer(answer, _reply_put)
+
+
+async def _change_lease(call: Call, assign: Assign) -> None:
+    """If neither the key nor the lease exists, a put names the lease, and a transaction the key."""
+    api, caller, timeout = call.api, call.caller, call.timeout
+    try:
+        done = await api.intervals.transact(
+            Transaction((), (assign,)), caller=caller, timeout=timeout
+        )
+    except CallFailed as error:
+        look_up = partial(
+            api.remote_leases.time_to_live, keys=False, caller=caller, timeout=timeout
+        )
+        if error.code == Code.NO_SUCH_KEY and (assign.lease < 0 or not await look_up(assign.lease)):
+            raise Failure(LEASE_NOT_FOUND) from None
+        raise
+    _reply_one(pb.PutResponse, _fill_put, call, done)
 
 
 def _reply_put(call: Call, changed: Changed) -> None:

@@ -5,6 +5,7 @@ It learns which revision of raftd belongs to each of etcd, and translates reques
 
 from bisect import bisect_right
 from collections import Counter
+from itertools import zip_longest
 
 from tests.clients.random_requests import FUTURE, KEYS, LEASES
 from tests.etcd.clients import revision_of
@@ -64,7 +65,9 @@ class Comparison:
             request, expected, found = self._watches.pop()
             last = revision_of(put if request.get("filters") == ["NODELETE"] else deleted)
             events = _events(expected, last)
-            self._check(_events(found, self._own[self.revisions.index(last)]), events, request)
+            own = _events(found, self._own[self.revisions.index(last)])
+            for pair in zip_longest(own, events):
+                self._check(*pair, request)
             self.seen["events"] += len(events)
 
     def _for_raftd(self, value, name=""):
