@@ -67,7 +67,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     """The set and its settings, and why an agent would refuse it. Raises Failure."""
     files, chosen = Files(name), settings.load(name)
     graph = Graph(ask, files.hints())
-    check_loaded(name, graph[name].load)
+    check_loaded(name, graph[graph.real_name(name)].load)
     members, refusal, *_ = judge(graph, name, {**files.other_sets(), **unsaved_sets(graph, files)})
     margins, check = chosen
     found: dict[str, Any] = {

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftctl.elect.files import Files
 from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, check_loaded, elected_by, service_for
-from raftctl.elect.unit_set import Graph, Member, discover, lock_names
+from raftctl.elect.unit_set import Graph, Member, discover, lock_names, side_triggers
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 
@@ -77,8 +77,12 @@ def _then(name: str) -> str:
 
 def _not_electable(graph: Graph, name: str) -> str | None:
     unit = graph[name]
-    if unit.id != name:  # each name has its own lock
-        return f"{name} is another name of {unit.id}: use {service_for(unit.id)} on all hosts"
+    if (real := graph.real_name(name)) != name:  # each name has its own lock
+        return (
+            f"{name} is another name of {real}: use {service_for(real)} on all hosts, with"
+            f" `systemctl disable --now {service_for(name)} {real}` and"
+            f" `systemctl enable --now {service_for(real)}`"
+        )
     if unit.ends_by_itself:
         return (
             f"{name} ends when its work is done (Type=oneshot), so it would start again and again."
@@ -144,7 +148,8 @@ def _enabled(graph: Graph, members: Sequence[Member]) -> str | None:
         return _wrapped(root, min(wrappers))
     enabled = [root] if unit.is_enabled else []
     enabled += [each.name for each in members[1:] if _starts_alone(graph, each, names)]
-    if not enabled:
+    harmless = side_triggers(graph, names)
+    if not (enabled := [each for each in enabled if each not in harmless]):
         return None
     steps = f"`systemctl disable {' '.join(enabled)}`"
     # A service may rely on its socket, so that must start with it from now on.

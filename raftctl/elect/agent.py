@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from contextlib import suppress
 
 from raftctl.elect.candidates import RUNS, STUCK, UNFIT
@@ -39,6 +40,8 @@ class Agent:
         check = None if settings.check is None else Check(settings.check, host)
         self.standby_check = check if check and check.settings.standby else None
         self.service_check = None if self.standby_check else check
+        self._locks = set(self.runner.further_locks)
+        """Those that this host may have queued for."""
         self._warning = ""
         self._refresh_at = 0.0
 
@@ -74,21 +77,32 @@ class Agent:
         """Follow changes of the unit files."""
         if self.host.now() >= self._refresh_at:
             self._refresh_at = self.host.now() + LOOK_S / 2
+            self._locks.update(self.runner.further_locks)
             if self.runner.is_outdated():
                 self.warn(self.runner.refresh(wait).refusal)
+            self._release_former()
+
+    def _release_former(self) -> None:
+        """Another set may wait for the lock of a unit that has left this one and has stopped."""
+        former = self._locks.difference(self.runner.further_locks)
+        former = {each for each in former if not self.files.invocation(each)}
+        if former and self.tenure.has_lock and not self.tenure.hold:
+            with suppress(CallFailed):
+                self.queue.unclaim(self.tenure.lease, sorted(former))
+                self._locks -= former
 
     def warn(self, refusal: Failure | None) -> None:
         if refusal is not None and str(refusal) != self._warning:
             self.host.log(f"<4>its next start will be refused: {refusal}")
         self._warning = str(refusal)
 
-    def wait(self, kill_at: float = math.inf) -> None:
+    def wait(self, kill_at: float = math.inf, spared: Collection[str] = ()) -> None:
         """Pause for a moment, and keep the lock. Before others can get it, kill the set."""
         self.tenure.renew()
         if self.tenure.must_kill:
             self.tenure.forbid()
         if self.tenure.must_kill or self.host.now() >= kill_at:
-            self.runner.kill()
+            self.runner.kill(spared)
         self.tenure.pause()
 
     def stop(self, seconds: float = math.inf) -> None:
@@ -99,7 +113,8 @@ class Agent:
         if self.service_check is not None:
             self.service_check.reset()
         kill_at, stuck_at = self.host.now() + seconds, math.inf
-        while left := self.runner.stop(lambda: self.wait(kill_at)):
+        spared = self.runner.without_processes()  # a kill would hit only their stop commands
+        while left := self.runner.stop(lambda: self.wait(kill_at, spared)):
             again = self.host.now()
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
@@ -107,5 +122,5 @@ class Agent:
                 self.say(state)
                 again += STUCK_S
             while self.host.now() <= again:
-                self.wait(kill_at)
+                self.wait(kill_at, spared)
         self.tenure.stopped()

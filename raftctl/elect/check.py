@@ -23,7 +23,7 @@ class Check:
     def __init__(self, settings: CheckSettings, host: Host) -> None:
         self.settings = settings
         self._host = host
-        self._work = _probe(settings.kind, settings.target)
+        self._work = _probe(settings.kind, settings.target, verify=settings.verify)
         self._probe: Command | None = None
         self.reset()
 
@@ -64,7 +64,7 @@ class Check:
             self._due = min(self._due, self._began + _FIRST_INTERVAL_S)
 
 
-def _probe(kind: str, target: str) -> Callable[[], object]:
+def _probe(kind: str, target: str, *, verify: bool) -> Callable[[], object]:
     """A function for a new process. It raises an exception if the check fails."""
     if kind == "command":
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
@@ -72,14 +72,28 @@ def _probe(kind: str, target: str) -> Callable[[], object]:
     if kind == "tcp":
         host, _, port = target.rpartition(":")
         return lambda: socket.create_connection((host.strip("[]"), int(port))).close()
+    import ssl  # noqa: PLC0415
     from http.client import HTTPConnection, HTTPSConnection  # noqa: PLC0415 - it needs memory
     from urllib.parse import urlsplit  # noqa: PLC0415
 
     url = urlsplit(target)
 
+    def encrypted() -> HTTPConnection:
+        # The file with all authorities would cost each probe far more CPU time than the directory.
+        authorities = (
+            None if "SSL_CERT_FILE" in os.environ else ssl.get_default_verify_paths().capath
+        )
+        context = ssl.create_default_context(capath=authorities)
+        if not verify:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        return HTTPSConnection(url.netloc, context=context)
+
     def get() -> None:
-        connection = (HTTPSConnection if url.scheme == "https" else HTTPConnection)(url.netloc)
-        connection.request("GET", (url.path or "/") + (f"?{url.query}" if url.query else ""))
+        connection = encrypted() if url.scheme == "https" else HTTPConnection(url.netloc)
+        try:
+            connection.request("GET", (url.path or "/") + (f"?{url.query}" if url.query else ""))
+        except ssl.SSLCertVerificationError as error:
+            raise OSError(f"{error.verify_message.rstrip('.')}; verify = false allows it") from None
         if not 200 <= (status := connection.getresponse().status) < 400:
             raise OSError(f"HTTP status {status}")
 

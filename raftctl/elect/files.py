@@ -26,13 +26,14 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from raftctl.elect.unit import AGENT, TRIGGERS, elected_by
-from raftctl.elect.unit_set import Member
+from raftctl.elect.unit_set import ALIAS, Member
 from raftctl.margins import Margins
 
 TOP = ""
 """All paths begin with this."""
 _UNIT_FILES = ("/etc/systemd/system", "/run/systemd/system", "/lib/systemd/system")
 _NAMES_A_UNIT = re.compile(r"^\s*(?:PartOf|Unit|Service)\s*=(.*)", re.MULTILINE)
+_ALIASES = re.compile(r"^\s*Alias\s*=(.*)", re.MULTILINE)
 _INVOCATION = "invocation:"
 
 
@@ -182,7 +183,9 @@ class Files:
                 if not unit.endswith((".service", *TRIGGERS)):
                     continue
                 paths = [path] if unit == entry else [f"{path}/{each}" for each in _list(path)]
-                named = " ".join(_NAMES_A_UNIT.findall("\n".join(map(_read, paths)))).split()
+                text = "\n".join(map(_read, paths))
+                named = " ".join(_NAMES_A_UNIT.findall(text)).split()
+                named += [ALIAS + each for each in " ".join(_ALIASES.findall(text)).split()]
                 if unit.endswith(TRIGGERS):
                     named.append(f"{unit.rpartition('.')[0]}.service")
                 for each in named:

@@ -165,10 +165,17 @@ class Host:
                 found += [pid for pid in map(int, file) if pid]
         return found
 
+    def is_empty(self, group: str) -> bool:
+        """True only if it is certain that a control group has no processes."""
+        return self._can_see(group) and not self.processes(group)
+
+    def _can_see(self, group: str) -> bool:
+        return bool(group) and os.path.exists(f"{self._groups}/cgroup.controllers")
+
     def kill(self, unit: str, group: str) -> None:
         """Kill all processes of a unit. If its control group is known, this works even if systemd
         hangs."""
-        if group and os.path.exists(f"{self._groups}/cgroup.controllers"):
+        if self._can_see(group):
             try:
                 with open(f"{self._groups}{group}/cgroup.kill", "w") as file:
                     file.write("1")

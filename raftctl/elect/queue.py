@@ -179,6 +179,9 @@ class Queue:
             self.write(*(Put(key_of(unit, lease), state, lease=lease) for unit in units))
         raise NoQuorum("this host is not in all queues yet")
 
+    def unclaim(self, lease: int, units: Sequence[str]) -> None:
+        self.write(*(Delete(key_of(unit, lease)) for unit in units))
+
     # ---- why the unit has moved
 
     def record_start(self, place: Place) -> None:

@@ -7,7 +7,7 @@ again and again meanwhile, and lets its exceptions pass.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from raftctl.elect.admission import Sets, Verdict, judge, unsaved_sets
 from raftctl.elect.files import Files
@@ -45,17 +45,23 @@ class Runner:
         self._was_sound: set[str] = set()
         self._helpers: set[str] = set()
         self._started_at = 0.0
+        self._former: list[Member] = []
+        self._daemons: dict[str, str] = {}
+        """The invocations of units that have a daemon, but would stay active without it. That is
+        how systemd runs init scripts."""
 
     # ---- what belongs to the set
 
     def is_outdated(self) -> bool:
-        """systemd was reloaded, or has started an instance of a template for parts."""
+        """systemd was reloaded, has started an instance of a template for parts, or has stopped
+        a former member."""
         started = {each for each in self._files.started() if "@" in each}
         new, self._started = started - self._started - self.units.keys(), started
         templates = {each for m in self.members for each in self._hints.get(m.name, ())}
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
             self._generation = None
-        return self._files.generation() != self._generation
+        has_left = any(self.units[each.name].has_ended for each in self._former)
+        return has_left or self._files.generation() != self._generation
 
     def refresh(self, wait: Wait) -> Verdict:
         """Find the members, and guard them."""
@@ -68,9 +74,11 @@ class Runner:
             saved = files.other_sets()
             others = {**saved, **unsaved_sets(graph, files)}
             verdict = judge(graph, self._name, others)
-            members = verdict.members
+            members, former = verdict.members, []
             if not is_first:
-                members = self._with_former(members or files.members(), graph, others)
+                members = members or files.members()
+                former = self._still_running(members, graph, others)
+            members = members + former
             if self._save(members, saved):
                 break
         names = {each.name for each in members}
@@ -81,16 +89,16 @@ class Runner:
         self.members, self.further_locks = members, further_locks(members)
         has_changed = is_first or names != self.units.keys()
         self.units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
-        self._generation, self._ask_at = generation, 0.0
+        self._generation, self._ask_at, self._former = generation, 0.0, former
         if has_changed and names != files.guarded():
             self._do(wait, "daemon-reload")
         return verdict
 
-    def _with_former(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
+    def _still_running(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
         """An address that was taken out of the unit's file stays in the set while it runs."""
         known = {each.name for some in (members, *others.values()) for each in some}
         former = [m for m in self.members if m.role == "address" and m.name not in known]
-        return members + [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
+        return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
 
     def _save(self, members: list[Member], others: dict[str, list[Member]]) -> bool:
         try:
@@ -140,10 +148,13 @@ class Runner:
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
         """Bring `units` up to date. Returns True if a unit that must run was started or stopped."""
         invocations = [self._files.invocation(each.name) for each in self.members]
+        gone = [name for name in self.units if name in self._daemons and self._is_empty(name)]
+        asks |= any(self.units[name].is_active for name in gone)
         if not asks and invocations == self._invocations and self._host.now() < self._ask_at:
             return False
         before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
         self._update(wait)
+        self._watch_daemons(gone)
         if is_early and self._host.processes(self.root.group):
             parts = [each.name for each in self.members if each.role == "part"]
             self._helpers.update(name for name in parts if self.units[name].state == "inactive")
@@ -161,6 +172,21 @@ class Runner:
         self._ask_at = self._host.now() + pause_s
         needed = [each.name for each in self.members if self._must_run(each)]
         return any(before[name].since != self.units[name].since for name in needed)
+
+    def _watch_daemons(self, gone: Collection[str]) -> None:
+        """`gone` had no processes before systemd was asked, so no restart can be the reason."""
+        known, self._daemons = self._daemons, {}
+        for name, unit in self.units.items():
+            if unit.forks and unit.remains:
+                invocation = self._files.invocation(name)
+                is_known, is_steady = known.get(name) == invocation, unit.state == "active"
+                if is_known or (is_steady and not self._is_empty(name)):
+                    self._daemons[name] = invocation
+                if is_known and is_steady and name in gone:
+                    self.units[name] = unit._replace(state="failed", result="no process is left")
+
+    def _is_empty(self, name: str) -> bool:
+        return self._host.is_empty(self.units[name].group)
 
     def failure(self, *, was_up: bool) -> str | None:
         """How the set has ended, if it has. A failed part comes first: it may be the cause."""
@@ -191,8 +217,9 @@ class Runner:
     def stop(self, wait: Wait) -> list[str]:
         """One attempt. Returns `left()`. Mounts go last, when no process of the set uses them."""
         self._stop([each for each in self.members if each.role != "mount"], wait)
-        if self.is_outdated() or any(each.role == "mount" for each in self.members):
-            self.refresh(wait)  # another unit may need a mount by now
+        # By now another unit may need a mount, or a socket may have a service for each connection.
+        if self.is_outdated() or any(m.name.endswith((".mount", ".socket")) for m in self.members):
+            self.refresh(wait)
         rest = [each for each in self.members if self._is_left(each)]
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
@@ -208,10 +235,16 @@ class Runner:
                 self._host.tell(f"kills the processes that {each.name} has left behind")
                 self._host.kill(each.name, each.group)
 
-    def kill(self) -> None:
+    def without_processes(self) -> list[str]:
+        """The members that only their stop command can end, such as a tunnel or a container."""
+        active = [name for name, unit in self.units.items() if unit.remains and unit.is_active]
+        return [name for name in active if self._is_empty(name)]
+
+    def kill(self, spared: Collection[str]) -> None:
         """This needs no systemd. A mount cannot be killed, and its umount must not be."""
         for each in self.members:
-            if not each.name.startswith(ADDRESS) and each.name.endswith((".service", ".socket")):
+            has_processes = each.name.endswith((".service", ".socket")) and each.name not in spared
+            if has_processes and not each.name.startswith(ADDRESS):
                 self._host.kill(each.name, each.group)
         for each in self.members:
             if each.name.startswith(ADDRESS):

@@ -37,7 +37,7 @@ class Service:
         self._place = place
         self._state = ""
         """Empty until this host is about to start the set."""
-        self._claimed: tuple[str, ...] = ()
+        self._claimed: tuple[str, ...] | None = ()
         self._look_at = 0.0
         self._up_since: float | None = None
         self._is_recorded = False
@@ -83,6 +83,7 @@ class Service:
         agent, further = self._agent, self._agent.runner.further_locks
         if further == self._claimed:
             return True
+        self._claimed = None
         with suppress(CallFailed):
             for unit, ahead in agent.queue.claim(self._place.lease, further).items():
                 if others := [each for each in ahead if each.lease != agent.holding.lease]:

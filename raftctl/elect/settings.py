@@ -29,6 +29,7 @@ class CheckSettings(NamedTuple):
     failures: int = 3
     grace_s: float = 30.0
     standby: bool = False
+    verify: bool = True
 
 
 class Settings(NamedTuple):
@@ -75,7 +76,7 @@ def _settings(name: str, table: Mapping[str, Any]) -> Settings:
 def _check(name: str, table: object) -> CheckSettings:
     if not isinstance(table, dict):
         raise ValueError("check must be a section: [check]")  # noqa: TRY004
-    names = (*_KINDS, "interval", "timeout", "failures", "grace", "standby")
+    names = (*_KINDS, "interval", "timeout", "failures", "grace", "standby", "verify")
     _check_names(table, names, " in [check]")
     kinds = [each for each in _KINDS if each in table]
     if len(kinds) != 1:
@@ -87,16 +88,20 @@ def _check(name: str, table: object) -> CheckSettings:
     # A check of the floating address itself cannot tell whether a standby works.
     ip = name.removeprefix(ADDRESS).partition("-")[0]
     is_own = re.search(rf"\b{re.escape(ip)}\b", usual.target)
-    standby = table.get("standby", name.startswith(ADDRESS) and not is_own)
-    if not isinstance(standby, bool):
-        raise ValueError(f"standby must be true or false, not {standby!r}")  # noqa: TRY004
     return usual._replace(
         interval_s=_seconds(table, "interval", usual.interval_s, 0.1, _DAY_S),
         timeout_s=_seconds(table, "timeout", usual.timeout_s, 0.1, _DAY_S),
         failures=failures,
         grace_s=_seconds(table, "grace", usual.grace_s, 0, _DAY_S),
-        standby=standby,
+        standby=_flag(table, "standby", usual=name.startswith(ADDRESS) and not is_own),
+        verify=_flag(table, "verify", usual=usual.verify),
     )
+
+
+def _flag(table: Mapping[str, Any], key: str, *, usual: bool) -> bool:
+    if not isinstance(value := table.get(key, usual), bool):
+        raise ValueError(f"{key} must be true or false, not {value!r}")  # noqa: TRY004
+    return value
 
 
 def _target(kind: str, value: object) -> str:

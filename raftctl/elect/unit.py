@@ -24,7 +24,8 @@ _NAMES = (
 
 class Unit(NamedTuple):
     """`id` is its real name, `path` its unit file, and `group` its control group. Its start also
-    starts the units in `pulls`. It `was_skipped` if a condition of its last start was not met."""
+    starts the units in `pulls`. It `was_skipped` if a condition of its last start was not met.
+    One that `remains` stays active without processes; one that `forks` should start a daemon."""
 
     state: str = ""
     result: str = ""
@@ -35,6 +36,8 @@ class Unit(NamedTuple):
     path: str = ""
     group: str = ""
     ends_by_itself: bool = False
+    remains: bool = False
+    forks: bool = False
     was_skipped: bool = False
     pulls: tuple[str, ...] = ()
     pulled_by: tuple[str, ...] = ()
@@ -131,6 +134,8 @@ def _unit(block: str) -> Unit:
         path=found["FragmentPath"],
         group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
         ends_by_itself=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
+        remains=found["RemainAfterExit"] == "yes",
+        forks=found["Type"] == "forking",
         was_skipped=is_unmet or found["Result"] == "exec-condition",
         pulls=names(*_PULLS),
         pulled_by=names(*_PULLED_BY),

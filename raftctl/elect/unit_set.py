@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit
 
+ALIAS = "Alias="
+"""Among the hints, this and a name is the key for the units that have that alias."""
 _BOOT = {
     f"{name}.target"
     for name in (
@@ -57,6 +59,12 @@ class Graph:
         self.load([name])
         return self.units[name]
 
+    def real_name(self, name: str) -> str:
+        """systemd forgets an Alias= when its unit is disabled, as elected units are."""
+        unit = self[name]
+        is_unknown = unit.load == "not-found" and unit.has_ended
+        return min(self.hints.get(f"{ALIAS}{name}", ()), default=name) if is_unknown else unit.id
+
     def starts_at_boot(self, name: str, without: Collection[str] = ()) -> bool:
         """Whether the host starts it, other than through the units in `without`."""
         seen, found = {name, *without}, {name}
@@ -87,8 +95,17 @@ def discover(graph: Graph, root: str, others: Collection[str] = ()) -> list[Memb
     roles |= dict.fromkeys(_mounts(graph, roles, others), "mount")
     # The guard skips an enabled part at boot, so it must start with the set.
     enabled = [name for name in roles if roles[name] == "part" and _is_enabled(graph[name])]
+    enabled += side_triggers(graph, roles)
     started = graph.pulled([root, *enabled], roles)
     return [Member(name, role, name in started, graph[name].group) for name, role in roles.items()]
+
+
+def side_triggers(graph: Graph, members: Collection[str]) -> list[str]:
+    """The enabled triggers that start nothing which the elected unit, the first member, starts.
+    The timer of a backup that is part of a database is one."""
+    core = graph.pulled([next(iter(members))], members).intersection(members)
+    enabled = [name for name in members if name.endswith(TRIGGERS) and _is_enabled(graph[name])]
+    return [name for name in enabled if core.isdisjoint(graph[name].triggers)]
 
 
 def _is_enabled(unit: Unit) -> bool:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import ssl
+import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -55,6 +57,7 @@ def test_settings_are_read(load):
         ("[check]\ntcp = 65536", "localhost:80"),
         ('[check]\nhttp = "localhost"', "http://localhost/"),
         ("[check]\ntcp = 1\nfailures = 0", "failures must"),
+        ('[check]\ntcp = 1\nverify = "no"', "verify must"),
     ],
 )
 def test_a_wrong_setting_is_named_with_its_file(load, text, words):
@@ -72,8 +75,8 @@ def probe():
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     host = Host()
 
-    def probe(kind, target, timeout_s=60):
-        check = Check(CheckSettings(kind, target, 1, timeout_s, 1, 0), host)
+    def probe(kind, target, timeout_s=60, **more):
+        check = Check(CheckSettings(kind, target, 1, timeout_s, 1, 0, **more), host)
         while not (check.has_passed or check.failure):
             check.poll()
             host.pause(0.01)
@@ -118,3 +121,30 @@ def test_a_url_must_answer_without_an_error(probe, status, failure):
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
         assert probe("http", f"http://127.0.0.1:{server.server_port}/x?{status}") == failure
+
+
+@pytest.mark.system
+def test_a_certificate_must_be_trusted_and_for_the_name(probe, tmp_path, monkeypatch):
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(200)
+            self.end_headers()
+
+    make = "req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout key -out cert.pem"
+    for words in (make, "rehash ."):
+        subprocess.run(["openssl", *words.split()], cwd=tmp_path, check=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "cert.pem", tmp_path / "key")
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+
+        def get(name, **more):
+            threading.Thread(target=server.handle_request, daemon=True).start()
+            return probe("http", f"https://{name}:{server.server_port}/", **more)
+
+        assert get("localhost").endswith("signed certificate; verify = false allows it")
+        assert get("127.0.0.1", verify=False) == ""
+        monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+        monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+        assert get("localhost") == ""
+        assert "mismatch" in get("127.0.0.1")
