@@ -10,6 +10,7 @@ Results are reported through callbacks. pynng 0.9 has contexts too, but with thr
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 import pynng
 from pynng import ffi, lib
@@ -106,11 +107,12 @@ class Context:
         lib.nng_ctx_recv(self._context.context, self._receiving)
 
     def close(self) -> None:
-        """End all callbacks. Call this before the socket is closed. A second call does nothing."""
+        """End all callbacks. A second call does nothing."""
         if self._closed:
             return
         self._closed = True
-        self._context.close()
+        with suppress(pynng.Closed):  # in a node that fails, the dialer closes the socket first
+            self._context.close()
         self.stop_sending()
         if not self._is_receiving:
             self._free()
