@@ -203,8 +203,9 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
     """An upgrade replaces the modules of running daemons. What they import later would have another
     version. Only the command line may import later, before it starts a daemon."""
     late = re.compile(r"^[ \t]+(?:import|from) (?:raftd|trio|pynng|msgspec)\b.*$", re.MULTILINE)
+    at_start = {ROOT / "raftd" / "daemon" / name for name in ("run.py", "formats.py")}
     for file in (ROOT / "raftd").rglob("*.py"):
-        if file.parent.name not in {"cli", "setup", "offline"} and file.name != "run.py":
+        if file.parent.name not in {"cli", "setup", "offline"} and file not in at_start:
             text, *for_types = file.read_text().split("if TYPE_CHECKING:")
             text += "".join(each.partition("\n\n")[2] for each in for_types)
             assert late.findall(text) == [], file

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from raftd.state_machine import database, formats
 from raftd.state_machine.errors import OSErrors, faults_are_damage, in_words, sync
+from raftd.state_machine.first_release import tables as old
 from raftd.state_machine.tables import Tables
 
 _SYNC_BYTES = 16 << 20
@@ -61,8 +62,6 @@ def convert(path: Path, tables: Tables) -> None:
 
 
 def _convert(source: Path, target: Path, tables: Tables) -> None:
-    from raftd.state_machine.first_release import tables as old  # noqa: PLC0415 - rarely needed
-
     with (
         OSErrors(target),
         closing(database.connect(source, mode="ro", immutable=True)) as reader,

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from raftd.state_machine import answers, features
 from raftd.state_machine.errors import Damaged
+from raftd.state_machine.first_release import tables as old
 from raftd.state_machine.tables import Tables
 
 APPLICATION_ID = 0x7261_6674  # "raft"
@@ -102,9 +103,7 @@ def _schema_at(level: int, tables: Tables) -> dict[str, str]:
 
 
 def _schema_of_first_release(number: int) -> dict[str, str] | None:
-    from raftd.state_machine.first_release import tables  # noqa: PLC0415 - rarely needed
-
-    return tables.SCHEMAS.get(number)
+    return old.SCHEMAS.get(number)
 
 
 def _schema(database: Database) -> dict[str, str]:

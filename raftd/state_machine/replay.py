@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import features, state_hash
+from raftd.state_machine.first_release import entries as first_release
 from raftd.state_machine.state_machine import (
     ID_BYTES,
     Committed,
@@ -81,9 +82,7 @@ def is_known(machine: StateMachine, payload: bytes) -> bool:
 
 
 def _of_first_release(entry: Entry, feature_level: int) -> Committed:
-    from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
-
-    command = entries.decode(record.payload(entry))
+    command = first_release.decode(record.payload(entry))
     if command is None or feature_level > features.CHECKS:
         raise features.unknown_command(entry.index, record.payload(entry))
     about = entry.index, entry.term, record.time_ms(entry), command.body, command.uid, command.node
@@ -98,9 +97,7 @@ def describe(entry: Entry, in_words: Callable[[bytes], str]) -> tuple[Committed 
         return None, "(not a command this version knows)"
     assert command.body is not None
     if command.is_first_release:
-        from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
-
-        in_words = entries.describe
+        in_words = first_release.describe
     return command, in_words(command.body)
 
 

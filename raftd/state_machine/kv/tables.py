@@ -14,6 +14,7 @@ from typing import ClassVar, assert_never, get_args
 import msgspec
 
 from raftd.state_machine.features import unknown_command
+from raftd.state_machine.first_release import entries as first_release
 from raftd.state_machine.kv import (
     compaction,
     describe,
@@ -87,9 +88,7 @@ class KeyValueTables:
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         """Returns an encoded `Result`."""
         if entry.is_first_release:
-            from raftd.state_machine.first_release import entries  # noqa: PLC0415 - rarely needed
-
-            return entries.apply(cursor, entry.index, entry.body or b"")
+            return first_release.apply(cursor, entry.index, entry.body or b"")
         return encode(self._apply(cursor, entry))
 
     @property
