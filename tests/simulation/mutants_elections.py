@@ -17,6 +17,7 @@ from raftd.raft.messages import RequestVoteResponse
 from raftd.raft.progress import Progress
 from raftd.raft.state import HardState, PendingRead, Role, State, Transfer
 from raftd.raft.update import ReadReady
+from tests.simulation import stories
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 
@@ -179,7 +180,7 @@ def lease_never_ends(patches: Patches) -> None:
     patches.set(read_index, "_acknowledged", acknowledged)
 
 
-@mutation("a transfer that comes to nothing is never given up", "elections")
+@mutation("a transfer that comes to nothing is never given up", story=stories.transfer_to_nobody)
 def transfer_flag_never_cleared(patches: Patches) -> None:
     def transfer(target: str, deadline: float, *, resign: bool) -> Transfer:
         return Transfer(target, math.inf, resign=resign)

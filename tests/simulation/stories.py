@@ -6,12 +6,14 @@ name the story. `python -m tests.simulation --story NAME` shows one with its tra
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from functools import partial
 
 import trio
 
-from raftd.errors import LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.errors import CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.raft.messages import TimeoutNowRequest
 from raftd.raft.state import Settings
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Put, decode_result, encode
@@ -27,6 +29,20 @@ _ONCE = encode(Put(b"once", b""))
 def story(function: Story) -> Story:
     ALL[function.__name__.replace("_", "-")] = function
     return function
+
+
+# ---- leadership
+
+
+@story
+async def transfer_to_nobody(stage):
+    """The request to take over is lost."""
+    _, target, _ = await stage.nodes()
+    await trio.sleep(2)
+    stage.delay(TimeoutNowRequest, math.inf)
+    with suppress(CallFailed):
+        await stage.hand_over(target)
+    await trio.sleep(5)
 
 
 # ---- leases
