@@ -152,6 +152,6 @@ class Claim(TypedDict):
     since_ms: int
     node: str
     uid: int
-    client: NotRequired[str | None]
     process: str
     closed: NotRequired[str | None]
+    client: NotRequired[str | None]

@@ -42,7 +42,7 @@ def run(config: Config, monkeypatch: pytest.MonkeyPatch) -> Callable[[Life], int
     monkeypatch.setattr(process, "settle_memory", lambda: None)
 
     def run(life: Life) -> int:
-        def instead(_: object, __: Config, disk: Disk, store: SqliteState, ___: object) -> None:
+        def instead(_: object, __: Config, disk: Disk, store: SqliteState, *___: object) -> None:
             life(disk, store)
 
         monkeypatch.setattr(trio, "run", instead)

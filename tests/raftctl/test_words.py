@@ -169,7 +169,8 @@ def _compare(shape: type, interface: str) -> None:
 
 def test_raftctl_imports_only_a_few_packages() -> None:
     """Checks what may be imported at all. test_process.py checks what is imported when."""
-    allowed = {"raftctl", "raftd", "click"}
+    allowed = {"raftctl", "raftd", "click", "rich"}
+    whole = ("raftd.client", "raftd.errors", "raftd.exposition", "raftd.quantities")
     sources = Path(text.__file__).parent.rglob("*.py")
     for source in sources:
         for node in ast.walk(ast.parse(source.read_text())):
@@ -177,11 +178,12 @@ def test_raftctl_imports_only_a_few_packages() -> None:
             for module in [node.module] if isinstance(node, ast.ImportFrom) else modules:
                 assert module.partition(".")[0] in allowed | sys.stdlib_module_names, source
         for imported in re.findall(
-            r"^\s*from (raftd[\w.]*) import (.*)", source.read_text(), re.MULTILINE
+            r"^\s*from (raftd[\w.]*) import ([\w, ]*\w|\()", source.read_text(), re.MULTILINE
         ):
-            assert imported[0].startswith(("raftd.client", "raftd.errors")) or imported in {
+            assert imported[0].startswith(whole) or imported in {
                 ("raftd", "__version__"),
                 ("raftd", "quantities"),
+                ("raftd.config", "credentials, openssl"),
                 ("raftd.excerpt", "excerpt"),
                 ("raftd.storage", "backup"),
                 ("raftd.storage.backup", "Backup"),
