@@ -60,7 +60,7 @@ def _options() -> tuple[Plan, Results | None]:
     parser.add_argument("--rounds", type=int, help="5; 3 with --quick")
     parser.add_argument("--seconds", type=float, help="a sample takes: 2; 0.7 with --quick")
     parser.add_argument("--entries", type=int, default=100_000, help="for restarts (100,000)")
-    parser.add_argument("--limit", type=float, default=600, help="seconds for everything (600)")
+    parser.add_argument("--limit", type=float, default=1200, help="seconds for everything (1200)")
     parser.add_argument("--without-etcd", action="store_true")
     parser.add_argument("--source", type=Path, metavar="TREE", help="run the raftd of that tree")
     parser.add_argument(
@@ -91,6 +91,7 @@ def _options() -> tuple[Plan, Results | None]:
         seconds=options.seconds or (0.7 if options.quick else 2.0),
         entries=options.entries,
         limit=options.limit,
+        history_bytes=4 << 20 if options.quick else Plan().history_bytes,
         with_etcd=not options.without_etcd,
         source=options.source,
         against=options.against,

@@ -17,7 +17,6 @@ from tests.bench.etcd import Etcd
 from tests.bench.results import Results, describe_machine
 from tests.bench.rounds import Rounds
 from tests.bench.scenarios import (
-    GRPC_VALUES,
     LARGE,
     LEASES,
     SCENARIOS,
@@ -49,7 +48,8 @@ class Plan(msgspec.Struct, frozen=True):
     rounds: int = 5
     seconds: float = 2.0
     entries: int = 100_000
-    limit: float = 600.0
+    limit: float = 1200.0
+    history_bytes: int = 64 << 20
     with_etcd: bool = True
     source: Path | None = None
     against: Path | None = None
@@ -72,10 +72,7 @@ def compare(plan: Plan, say: Callable[[str], None]) -> Results:
     directory = Path(tempfile.mkdtemp(prefix="raftd-bench-", dir=plan.directory))
     try:
         run = _Run(plan, directory, say)
-        if any(each.grpc for each in plan.scenarios):
-            run.speeds_with_grpc()
-        if not all(each.grpc for each in plan.scenarios):
-            run.speeds()
+        run.speeds()
         for event in EVENTS:
             if plan.wants(event):
                 getattr(run, event)()
@@ -107,10 +104,10 @@ class _Run:
         self._clusters_made += 1
         directory = self._directory / str(self._clusters_made)
         if system == "etcd":
-            return Etcd(directory)
+            return Etcd(directory, tls=settings.get("addresses") == "tls")
         source = self._plan.against if system == "other" else self._plan.source
         if str(source) in {"ipc", "tls"}:
-            return Raftd(directory, name=system, addresses=str(source), **settings)
+            return Raftd(directory, name=system, **settings | {"addresses": str(source)})
         return Raftd(directory, name=system, source=source, **settings)
 
     def _deadline(self, share: float) -> float:
@@ -118,56 +115,53 @@ class _Run:
         return self.begin + share * self._plan.limit
 
     def speeds(self) -> None:
-        plan = self._plan
-        with ExitStack() as stack:
-            limits = {"connections": 4 * WATCHERS}  # the last ones may still be closing
-            clusters = [self._make(system, limits=limits) for system in self._commands]
-            for cluster in clusters:
-                stack.callback(cluster.close)
-                cluster.start()
-            rounds = Rounds(clusters, self._commands, self.found, self._deadline(0.75), self._say)
-            rounds.idle()
-            possible = [each for each in plan.scenarios if not each.watchers or shutil.which("go")]
-            for each in plan.scenarios:
-                if each not in possible:
-                    self.found.left_out.append(f"{each.name}: Go is missing")
-            for size in (SMALL, LARGE):
-                scenarios = [each for each in possible if each.size == size and not each.grpc]
-                headline = [each for each in scenarios if each.headline or plan.only]
-                rest = [each for each in scenarios if each not in headline]
-                if not scenarios:
-                    continue
-                self._say(f"values of {SIZES[size]}")
-                if any(each.operation == "get" for each in scenarios):
-                    rounds.fill(size)
-                if headline:
-                    rounds.take(headline, plan.rounds, plan.seconds)
-                if rest:
-                    rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.6)
-                rounds.remember_memory(SIZES[size])
+        """The rows for gRPC have clusters of their own, because the port costs memory."""
+        groups: dict[str, list[Scenario]] = {}
+        for each in self._plan.scenarios:
+            if each.watchers and not shutil.which("go"):
+                self.found.left_out.append(f"{each.name}: Go is missing")
+            elif each.grpc and "etcd" not in self._commands:
+                self.found.left_out.append(f"{each.name}: it needs etcd's generator")
+            else:
+                groups.setdefault(" TLS" if each.tls else " gRPC" * each.grpc, []).append(each)
+        for kind, scenarios in groups.items():
+            with ExitStack() as stack:
+                clusters = self._start(stack, scenarios)
+                deadline = self._deadline(0.85)
+                rounds = Rounds(clusters, self._commands, self.found, deadline, self._say)
+                if not kind:
+                    rounds.idle()
+                self._say(f"filling the history{kind}")
+                rounds.fill_history(self._plan.history_bytes)
+                for size, trims in ((SMALL, False), (LARGE, True), (LARGE, False)):
+                    if some := [
+                        each for each in scenarios if (each.size, each.trims) == (size, trims)
+                    ]:
+                        self._take(rounds, some, SIZES[size] + kind)
 
-    def speeds_with_grpc(self) -> None:
-        """With clusters of their own, because the port costs memory."""
+    def _start(self, stack, scenarios):
+        # The last connections may still be closing.
+        limits = {"connections": 4 * WATCHERS, "history_bytes": self._plan.history_bytes}
+        addresses, clusters = "tls" if scenarios[0].tls else "tcp", []
+        for system in self._commands:
+            if system != "other" or not all(each.grpc for each in scenarios):
+                grpc = system == "raftd" and any(each.grpc for each in scenarios)
+                clusters.append(self._make(system, limits=limits, addresses=addresses, grpc=grpc))
+                stack.callback(clusters[-1].close)
+                clusters[-1].start()
+        return clusters
+
+    def _take(self, rounds, scenarios, values):
         plan = self._plan
-        if "etcd" not in self._commands:
-            self.found.left_out.append("the rows for gRPC: they need etcd's generator")
-            return
-        self._say("gRPC")
-        commands = dict.fromkeys(("raftd", "etcd"), self._commands["etcd"])
-        with ExitStack() as stack:
-            clusters = [self._make(system, grpc=True) for system in commands]
-            for cluster in clusters:
-                stack.callback(cluster.close)
-                cluster.start()
-            deadline = self._deadline(0.75 if plan.only else 0.2)
-            rounds = Rounds(clusters, commands, self.found, deadline, self._say)
-            rounds.fill(SMALL)
-            scenarios = [each for each in plan.scenarios if each.grpc]
-            headline = [each for each in scenarios if each.headline or plan.only]
+        self._say(f"values of {values}")
+        if any(each.operation == "get" for each in scenarios):
+            rounds.fill(scenarios[0].size)
+        if headline := [each for each in scenarios if each.headline or plan.only]:
             rounds.take(headline, plan.rounds, plan.seconds)
-            rounds.remember_memory(GRPC_VALUES)
-            if rest := [each for each in scenarios if each not in headline]:
-                rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.6)
+        if rest := [each for each in scenarios if each not in headline]:
+            rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.5)
+        if not scenarios[0].trims:
+            rounds.remember_memory(values)
 
     def failover(self) -> None:
         for system in self._commands:

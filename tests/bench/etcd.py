@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.systems import NODES
+from tests.etcd.authority import Authority
+from tests.package.debian import cache
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
 
@@ -20,16 +22,24 @@ QUOTA_BYTES = 8 << 30
 ORPHANS_DIE = ("setpriv", "--pdeathsig", "KILL")
 
 
+def program():
+    """etcd 3.5 if `make test-clients` has fetched it, or else the one in PATH."""
+    fetched = cache() / "trixie_etcd-client_etcd-server" / "usr" / "bin" / "etcd"
+    return str(fetched) if fetched.exists() else "etcd"
+
+
 class Etcd:
     """etcd with its defaults, except for a larger quota, as it keeps every version of each key."""
 
     name = "etcd"
 
-    def __init__(self, directory: Path, nodes: int = NODES) -> None:
+    def __init__(self, directory: Path, nodes: int = NODES, *, tls: bool = False) -> None:
         self.directory = directory
         self._ports = [(free_port(), free_port()) for _ in range(nodes)]
         self._processes: list[subprocess.Popen[bytes] | None] = [None] * nodes
         directory.mkdir(parents=True)
+        self._tls = Authority(directory).settings() if tls else None
+        self._tls_ports = [free_port() for _ in range(nodes)]
 
     def start(self) -> None:
         for node, process in enumerate(self._processes):
@@ -38,15 +48,22 @@ class Etcd:
         self.leader()
 
     def start_node(self, node: int) -> None:
-        client, peer = (f"http://127.0.0.1:{port}" for port in self._ports[node])
-        everybody = ",".join(
-            f"n{number}=http://127.0.0.1:{port}" for number, (_, port) in enumerate(self._ports)
-        )
+        scheme = "https" if self._tls else "http"
+        peers = [f"{scheme}://127.0.0.1:{port}" for _, port in self._ports]
+        client, peer, tls = f"http://{self.target(node)}", peers[node], []
+        everybody = ",".join(f"n{number}={url}" for number, url in enumerate(peers))
+        if self._tls:
+            client += f",https://{self.grpc_target(node)}"
+            for side in ("--", "--peer-"):
+                tls += [f"{side}client-cert-auth", f"{side}trusted-ca-file={self._tls['ca_file']}"]
+                tls += [
+                    f"{side}{each}-file={self._tls[f'{each}_file']}" for each in ("cert", "key")
+                ]
         mercy = ORPHANS_DIE if shutil.which(ORPHANS_DIE[0]) else ()
         with (self.directory / f"n{node}.log").open("ab") as log:
             self._processes[node] = subprocess.Popen(
                 [
-                    *(*mercy, "etcd", "--name", f"n{node}"),
+                    *(*mercy, program(), *tls, "--name", f"n{node}"),
                     *("--data-dir", str(self.directory / f"n{node}")),
                     *("--listen-client-urls", client, "--advertise-client-urls", client),
                     *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
@@ -77,6 +94,9 @@ class Etcd:
 
     def target(self, node: int) -> str:
         return f"127.0.0.1:{self._ports[node][0]}"
+
+    def grpc_target(self, node):
+        return f"127.0.0.1:{self._tls_ports[node]}" if self._tls else self.target(node)
 
     def pids(self) -> list[int]:
         return [process.pid for process in self._processes if process is not None]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable
+from operator import attrgetter
 
 import msgspec
 
@@ -23,6 +23,7 @@ class Goal(msgspec.Struct, frozen=True):
     limit: float
     at_most: bool = False
     unit: str = "x"
+    rounds: tuple[float, ...] = ()
 
     @property
     def met(self) -> bool | None:
@@ -32,24 +33,25 @@ class Goal(msgspec.Struct, frozen=True):
 
 
 def goals(found: Results) -> list[Goal]:
-    def rate(clients: str, least: float) -> Goal:
-        return Goal(f"{clients} per second", _ratio(found, clients, "rate"), least)
-
-    def p99(clients: str) -> Goal:
-        return Goal(f"{clients} p99", _ratio(found, clients, "p99_ms"), 1.0, at_most=True)
+    def ratio(scenario, field, limit):
+        each = found.ratios(scenario, "raftd", attrgetter(field))
+        what = f"{scenario} {'per second' if field == 'rate' else field.removesuffix('_ms')}"
+        value = statistics.median(each) if each else None
+        return Goal(what, value, limit, at_most=field != "rate", rounds=tuple(each))
 
     def restart(how: str, *, rebuilt: bool) -> Goal:
         what = f"restart with {MANY_ENTRIES:,} entries, {how}"
         return Goal(what, _restart(found, rebuilt=rebuilt), 5.0, at_most=True, unit="s")
 
     return [
-        Goal("put-1 p50", _ratio(found, "put-1", "p50_ms"), 1.0, at_most=True),
-        rate("put-16", 1.5),
-        rate("put-100", 2.0),
-        p99("put-100"),
-        rate("put-400", 2.0),
-        p99("put-400"),
-        rate("get-100", 2.0),
+        ratio("put-1", "p50_ms", 0.9),
+        ratio("get-1", "p50_ms", 1.0),
+        ratio("put-1-forwarded", "p50_ms", 1.2),
+        ratio("watch-1-follower", "p50_ms", 1.2),
+        *(ratio(f"put-{clients}", "rate", 1.5) for clients in (16, 100, 400)),
+        ratio("put-400", "p99_ms", 1.0),
+        ratio("put-1-16k-trimming", "rate", 0.7),
+        ratio("get-100", "rate", 2.5),
         Goal(
             "put-pipelined per second, to etcd's put-100",
             found.ratio("put-pipelined", "raftd", lambda s: s.rate, other_scenario="put-100"),
@@ -67,8 +69,8 @@ def goals(found: Results) -> list[Goal]:
             ),
             0.7,
         ),
-        Goal("gRPC: throughput of 100 writers", _ratio(found, "grpc-put-100", "rate"), 0.8),
-        Goal("gRPC: throughput of 100 readers", _ratio(found, "grpc-get-100", "rate"), 1.0),
+        ratio("grpc-put-100", "rate", 1.1),
+        ratio("grpc-get-100", "rate", 1.5),
         Goal(
             "gRPC: leader's peak RSS",
             _memory(found, "grpc-put-100", GRPC_VALUES),
@@ -86,11 +88,6 @@ def goals(found: Results) -> list[Goal]:
             unit="ms",
         ),
     ]
-
-
-def _ratio(found: Results, scenario: str, field: str) -> float | None:
-    of: Callable[[object], float] = lambda sample: float(getattr(sample, field))  # noqa: E731
-    return found.ratio(scenario, "raftd", of)
 
 
 def _memory(found: Results, work: str = "put-400", after: str = "128 B") -> float | None:

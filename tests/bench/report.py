@@ -45,7 +45,7 @@ def _disturbance(found: Results) -> Iterator[str]:
     others = found.disturbance()
     yield (
         f"Medians of {len({row.round for row in found.rows})} rounds in turns; ratios are medians "
-        "of each round's ratio."
+        "of each round's ratio (lowest-highest)."
     )
     if others > QUIET_CORES:
         yield (
@@ -58,16 +58,22 @@ def _speeds(found: Results) -> Iterator[str]:
     systems = found.systems()
     others = [system for system in systems if system != "raftd" and "raftd" in systems]
     heads = "".join(f" | {name:^30}" for name in systems)
-    yield f"{'':18}{heads}" + "".join(f" | {'raftd / ' + other:^23}" for other in others)
-    heads = f" | {'op/s':>7} {'p50 ms':>7} {'p99 ms':>7} {'CPU s':>6}" * len(systems)
-    yield f"{'':18}{heads}" + f" | {'op/s':>5} {'p50':>5} {'p99':>5} {'CPU':>5}" * len(others)
+    yield f"{'':18}{heads}"
+    yield " " * 18 + f" | {'op/s':>7} {'p50 ms':>7} {'p99 ms':>7} {'CPU s':>6}" * len(systems)
     for scenario in _scenarios(found, systems):
-        cells = "".join(f" | {_speed(found, scenario, system)}" for system in systems)
-        yield f"{scenario:18}{cells}" + "".join(_ratios(found, scenario, each) for each in others)
+        yield f"{scenario:18}" + "".join(f" | {_speed(found, scenario, each)}" for each in systems)
+    for other in others:
+        yield ""
+        heads = "".join(f" | {name:17}" for name in ("op/s", "p50", "p99", "CPU"))
+        yield f"{'raftd / ' + other:18}{heads}".rstrip()
+        for scenario in _scenarios(found, [other]):
+            yield f"{scenario:18}{_ratios(found, scenario, other)}"
     yield "CPU s: processor seconds of all servers for 10,000 operations."
     yield f"pipelined: {WINDOW} calls in flight on one connection."
     yield "txn: puts a key if another one does not exist."
     yield f"watched: a put ends when {WATCHERS:,} watchers have seen it."
+    yield "watch-1-follower: from the start of a put until a watcher on a follower has it."
+    yield "tls: between the nodes; with grpc also from the clients."
     if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"
         yield "as raftd's always have; the ratios there are of raftd's usual figures to that."
@@ -91,10 +97,15 @@ def _speed(found: Results, scenario: str, system: str) -> str:
 def _ratios(found: Results, scenario: str, other: str) -> str:
     own = scenario if found.samples(scenario, "raftd") else scenario.removesuffix("-apart")
     ratios = [
-        found.ratio(own, "raftd", of, other_scenario=scenario, other=other)
+        found.ratios(own, "raftd", of, other_scenario=scenario, other=other)
         for of in _FIELDS.values()
     ]
-    return " |" + "".join(" " * 6 if each is None else f" {each:5.2f}" for each in ratios)
+    cells = [f"{statistics.median(each):.2f} {_spread(each)}" if each else "" for each in ratios]
+    return "".join(f" | {cell:17}" for cell in cells).rstrip()
+
+
+def _spread(ratios):
+    return f"({min(ratios):.2f}-{max(ratios):.2f})" if ratios else ""
 
 
 def _processor(found: Results) -> Iterator[str]:
@@ -169,6 +180,7 @@ def _goals(all_goals: list[Goal]) -> Iterator[str]:
         value = "not measured" if goal.value is None else f"{goal.value:.{digits}f}"
         met = {True: "met", False: "NOT MET", None: ""}[goal.met]
         unit = "" if goal.unit == "x" else f" {goal.unit}"
-        yield f"  {goal.what:48} {value:>12}   {sign} {goal.limit:g}{unit:4} {met}".rstrip()
+        value = f"{value:>12} {_spread(goal.rounds):12}"
+        yield f"  {goal.what:48} {value} {sign} {goal.limit:g}{unit:4} {met}".rstrip()
     if any(goal.value is None and f"{MANY_ENTRIES:,}" in goal.what for goal in all_goals):
         yield f"  (`make bench ENTRIES={MANY_ENTRIES}` measures a restart with so many)"

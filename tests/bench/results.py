@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from raftd import __version__
+from tests.bench import etcd
 from tests.bench.generator import Sample
 
 
@@ -84,7 +85,12 @@ class Results(msgspec.Struct):
         samples = self.samples(scenario, system).values()
         return statistics.median(of(sample) for sample in samples) if samples else None
 
-    def ratio(
+    def ratio(self, *what, **others) -> float | None:
+        """The median of `ratios`."""
+        found = self.ratios(*what, **others)
+        return statistics.median(found) if found else None
+
+    def ratios(
         self,
         scenario: str,
         system: str,
@@ -92,17 +98,15 @@ class Results(msgspec.Struct):
         *,
         other_scenario: str | None = None,
         other: str = "etcd",
-    ) -> float | None:
-        """The median of the rounds' ratios. Other load on the machine affects both systems of a
-        round."""
+    ) -> list[float]:
+        """One for each round. Other load on the machine affects both systems of a round."""
         ours = self.samples(scenario, system)
         theirs = self.samples(other_scenario or scenario, other)
-        found = [
+        return [
             of(ours[number]) / of(theirs[number])
             for number in ours.keys() & theirs.keys()
             if of(theirs[number]) > 0
         ]
-        return statistics.median(found) if found else None
 
     def disturbance(self) -> float:
         """The mean number of cores used by processes that do not belong to the measurement."""
@@ -133,7 +137,7 @@ def describe_machine(directory: Path) -> dict[str, str]:
         "kernel": platform.release(),
         "disk": f"{filesystem(directory)}, {directory}",
         "raftd": f"{__version__}, Python {sys.version.split()[0]}",
-        "etcd": _first_line("etcd", "--version").removeprefix("etcd Version: "),
+        "etcd": _first_line(etcd.program(), "--version").removeprefix("etcd Version: "),
         "go": _first_line("go", "version").removeprefix("go version "),
     }
 

@@ -9,11 +9,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 
+from raftd.node.admin.trimming import RECENT_FACTOR
+from raftd.state_machine.kv.history import EVENT_BYTES
 from tests.bench import generator
 from tests.bench.generator import Sample
 from tests.bench.processes import cpu_seconds, memory
 from tests.bench.results import MemoryRow, Results, Row
-from tests.bench.scenarios import KEYS, WINDOW, Scenario
+from tests.bench.scenarios import KEYS, SMALL, WINDOW, Scenario
 from tests.bench.systems import Cluster
 
 IDLE_S = 3.0
@@ -62,6 +64,15 @@ class Rounds:
                 duration=f"{FILL_S}s",
             )
 
+    def fill_history(self, history_bytes):
+        """Put until raftd trims its history. etcd keeps all of its own, so it needs no puts."""
+        puts = RECENT_FACTOR * history_bytes // (len("key000000000") + SMALL + EVENT_BYTES)
+        for cluster in self._clusters:
+            if cluster.name != "etcd":
+                options = {"pipeline": WINDOW, "operations": puts, "duration": f"{5 * FILL_S}s"}
+                if self._generate(cluster, cluster.leader(), **options).operations < puts:
+                    self._results.left_out.append(f"a full history for {cluster.name}: no time")
+
     def take(self, scenarios: Sequence[Scenario], rounds: int, seconds: float) -> None:
         """Each sample takes `seconds`. Reports it if there is only time for fewer rounds."""
         longest = 0.0
@@ -77,6 +88,8 @@ class Rounds:
                 # The first one shares the machine with what the last scenario has left to do.
                 for cluster in self._clusters[:: -1 if number % 2 else 1]:
                     if scenario.apart and cluster.name != "etcd" and not scenario.grpc:
+                        continue
+                    if scenario.grpc and cluster.name == "other":
                         continue
                     leader = cluster.leader()
                     sample = self._measure(cluster, leader, scenario, seconds)
@@ -103,9 +116,14 @@ class Rounds:
             shape["connections"] = 1
         if scenario.watchers:
             shape["watchers"] = scenario.watchers
+        if scenario.watched_apart:
+            shape["watch-at"] = cluster.target((leader + 1) % len(pids))
+        if scenario.grpc and scenario.tls:
+            shape["tls"] = cluster.directory
         return self._generate(
             cluster,
             (leader + 1) % len(pids) if scenario.forwarded else leader,
+            grpc=scenario.grpc,
             operation=scenario.operation,
             size=scenario.size,
             keys=KEYS[scenario.size],
@@ -115,5 +133,7 @@ class Rounds:
             **shape,
         )
 
-    def _generate(self, cluster: Cluster, node: int, **options: object) -> Sample:
+    def _generate(self, cluster: Cluster, node: int, *, grpc=False, **options: object) -> Sample:
+        if grpc:
+            return generator.run(self._commands["etcd"], cluster.grpc_target(node), **options)
         return generator.run(self._commands[cluster.name], cluster.target(node), **options)

@@ -24,7 +24,8 @@ class Scenario(msgspec.Struct, frozen=True):
     Otherwise, etcd's clients share one gRPC connection, as the goroutines of one program do,
     because etcd is fastest that way. `watchers`: so many watch all keys, and a put ends when they
     have seen it. `headline`: there are goals for it. `grpc`: raftd is asked at its etcd port, by
-    the same generator as etcd."""
+    the same generator as etcd. `tls`: between the nodes, and with `grpc` also from the clients.
+    `watched_apart`: the watchers are on a follower. `trims`: the history has only small values."""
 
     name: str
     operation: str = "put"
@@ -36,6 +37,9 @@ class Scenario(msgspec.Struct, frozen=True):
     watchers: int = 0
     headline: bool = False
     grpc: bool = False
+    tls: bool = False
+    watched_apart: bool = False
+    trims: bool = False
 
 
 def _small(operation: str) -> list[Scenario]:
@@ -44,14 +48,11 @@ def _small(operation: str) -> list[Scenario]:
             f"{operation}-{clients}",
             operation,
             clients,
-            headline=operation == "put" or clients == 100,
+            headline=operation == "put" or clients in {1, 100},
         )
         for clients in (1, 16, 100, 400)
     ]
-    pipelined = Scenario(
-        f"{operation}-pipelined", operation, pipelined=True, headline=operation == "put"
-    )
-    return [*found, pipelined]
+    return [*found, Scenario(f"{operation}-pipelined", operation, pipelined=True)]
 
 
 def _large(operation: str) -> list[Scenario]:
@@ -65,13 +66,15 @@ def _large(operation: str) -> list[Scenario]:
 SCENARIOS = (
     *_small("put"),
     *_small("get"),
-    Scenario("put-100-forwarded", clients=100, forwarded=True, headline=True),
-    Scenario("put-1-forwarded", forwarded=True),
+    Scenario("put-100-forwarded", clients=100, forwarded=True),
+    Scenario("put-1-forwarded", forwarded=True, headline=True),
+    Scenario("watch-1-follower", watchers=1, watched_apart=True, headline=True),
     Scenario("get-100-follower", "get", 100, forwarded=True),
     Scenario("put-100-apart", clients=100, apart=True),
     Scenario("get-100-apart", "get", 100, apart=True),
     Scenario("txn-100", "txn", 100),
     Scenario("put-1-watched", watchers=WATCHERS),
+    Scenario("put-1-16k-trimming", size=LARGE, trims=True, headline=True),
     *_large("put"),
     *_large("get"),
     Scenario("grpc-put-100", clients=100, grpc=True, headline=True),
@@ -82,4 +85,9 @@ SCENARIOS = (
     Scenario("grpc-put-100-apart", clients=100, grpc=True, apart=True),
     Scenario("grpc-get-100-apart", "get", 100, grpc=True, apart=True),
     Scenario("grpc-put-1-watched", watchers=WATCHERS, grpc=True),
+    Scenario("tls-put-1", tls=True),
+    Scenario("tls-put-100", clients=100, tls=True),
+    Scenario("tls-get-100", "get", 100, tls=True),
+    Scenario("tls-grpc-put-100", clients=100, grpc=True, tls=True),
+    Scenario("tls-grpc-get-100", "get", 100, grpc=True, tls=True),
 )

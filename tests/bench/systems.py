@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any, Protocol
 
 from tests.certificates import make
+from tests.etcd.authority import Authority
 from tests.system.client import CallError, NoAnswer, NoConnection
 from tests.system.cluster import free_port
 from tests.system.node import Node
@@ -33,6 +36,9 @@ class Cluster(Protocol):
 
     def target(self, node: int) -> str:
         """The address of a node for the load generator."""
+
+    def grpc_target(self, node: int) -> str:
+        """The same for etcd's generator."""
 
     def pids(self) -> list[int]:
         """The process ids of all nodes. All must run."""
@@ -69,7 +75,7 @@ class Raftd:
         **settings: Any,
     ) -> None:
         """`source` is the tree of the raftd to run; the default is this one. `addresses` is tcp,
-        tls or ipc. With `grpc`, the targets are etcd ports."""
+        tls or ipc. With `grpc`, the nodes have etcd ports."""
         self.name = name
         self.directory = directory
         names = [f"node{number}" for number in range(1, nodes + 1)]
@@ -95,8 +101,11 @@ class Raftd:
             )
             for name in names
         ]
+        self._tls = Authority(directory).settings() if grpc and addresses == "tls" else None
         for node in self.nodes:
-            if grpc:
+            if self._tls:
+                node.settings["etcd"] = self._tls | {"listen": f"https://127.0.0.1:{free_port()}"}
+            elif grpc:
                 url = f"http://127.0.0.1:{free_port()}"
                 node.settings["etcd"] = {"listen": url, "allow_plaintext": True}
             if source:
@@ -108,7 +117,14 @@ class Raftd:
         for node in self.nodes:
             if not node.running:
                 node.start()
-        self.leader()
+        leader = self.leader()
+        if self._tls:
+            raftctl = [sys.executable, "-m", "raftctl", "--socket", self.target(leader)]
+            admit = [*raftctl, "clients", "add", "server", "--all"]
+            wait_until(
+                lambda: not subprocess.run(admit, capture_output=True, check=False).returncode,
+                "the generator is admitted",
+            )
 
     def start_node(self, node: int) -> None:
         self.nodes[node].start()
@@ -130,9 +146,10 @@ class Raftd:
         return wait_until(agreed, f"{self.name} has a leader")[0]
 
     def target(self, node: int) -> str:
-        if port := self.nodes[node].settings.get("etcd"):
-            return port["listen"].removeprefix("http://")
         return str(self.nodes[node].socket)
+
+    def grpc_target(self, node):
+        return self.nodes[node].settings["etcd"]["listen"].partition("//")[2]
 
     def pids(self) -> list[int]:
         return [node.pid for node in self.nodes]

@@ -21,7 +21,7 @@ def test_both_generators_have_the_same_options() -> None:
     source = (generator.SOURCE / "main.go").read_text()
     names = re.findall(r'flag\.\w+\("(\w+)"', source)
     assert {"target", "pipeline"} <= set(names)
-    for name in names:
+    for name in set(names) - {"tls"}:  # only etcd's clients have that
         parse(["-target", "/x", f"-{name}", "7s" if name in {"warm", "duration"} else "7"])
 
 
@@ -85,6 +85,7 @@ def test_a_run_measures_every_scenario(
             *(["put-1-watched"] if language == "go" else []),
         ],
         rounds=1,
+        history_bytes=1 << 20,
         seconds=1.5,
         with_etcd=False,
         directory=directory,
@@ -104,10 +105,6 @@ def test_a_run_measures_every_scenario(
 def test_scenarios_without_time_are_left_out_and_named(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def speeds(_: object) -> None:
-        raise AssertionError("nothing of that was asked for")
-
-    monkeypatch.setattr(comparison._Run, "speeds", speeds)
     plan = Plan(only=["restart", "failover"], limit=0, with_etcd=False, directory=tmp_path)
     monkeypatch.setattr(comparison._Run, "_make", lambda *_: Idle())
     found = compare(plan, lambda _: None)

@@ -60,13 +60,13 @@ def test_rounds_that_only_one_of_them_had_do_not_count() -> None:
     assert found.ratio("put-16", "raftd", lambda sample: sample.rate) is None
 
 
-@pytest.mark.parametrize(("raftd", "met"), [(1_999, False), (2_000, True)])
+@pytest.mark.parametrize(("raftd", "met"), [(1_499, False), (1_500, True)])
 def test_a_higher_value_meets_a_goal_for_speed(raftd: int, met: bool) -> None:
     found = Results(MACHINE, rows("put-100", "raftd", raftd) + rows("put-100", "etcd", 1_000))
-    assert goal(found, "put-100 per second").met is met
+    assert next(each for each in goals(found) if each.what == "put-100 per second").met is met
 
 
-@pytest.mark.parametrize(("p50_ms", "met"), [(1.1, False), (1.0, True)])
+@pytest.mark.parametrize(("p50_ms", "met"), [(1.0, False), (0.9, True)])
 def test_a_lower_value_meets_a_goal_for_latency(p50_ms: float, met: bool) -> None:
     ours = rows("put-1", "raftd", 1, p50_ms=p50_ms)
     found = Results(MACHINE, ours + rows("put-1", "etcd", 1))
@@ -78,8 +78,8 @@ def test_some_goals_compare_two_scenarios() -> None:
     found.rows = rows("put-pipelined", "raftd", 6_000) + rows("put-100", "etcd", 1_000)
     found.rows += rows("put-100-forwarded", "raftd", 600) + rows("put-100", "raftd", 1_000)
     assert goal(found, "pipelined").value == 6.0
-    assert goal(found, "forwarded").value == pytest.approx(0.6)
-    assert goal(found, "forwarded").met is False
+    assert goal(found, "100-forwarded").value == pytest.approx(0.6)
+    assert goal(found, "100-forwarded").met is False
 
 
 def test_goals_for_memory_failover_and_restart_are_judged() -> None:
@@ -115,13 +115,15 @@ def test_a_restart_with_few_entries_leaves_the_goal_open() -> None:
 
 def test_the_report_has_both_systems_and_their_ratio() -> None:
     found = Results(MACHINE)
-    found.rows = rows("put-100", "raftd", 4_000) + rows("put-100", "etcd", 1_000, p50_ms=2.0)
+    found.rows = rows("put-100", "raftd", 4_000, 3_000, 6_000)
+    found.rows += rows("put-100", "etcd", 1_000, 1_000, 1_000, p50_ms=2.0)
     found.rows += rows("put-100-apart", "etcd", 500)
     lines = list(report(found))
     table = [" ".join(line.split()) for line in lines if line.startswith("put-100 ")]
-    assert table[0] == "put-100 | 2,000 1.00 4.0 2.00 | 500 2.00 4.0 8.00 | 4.00 0.50 1.00 0.25"
-    (apart,) = (line for line in lines if line.startswith("put-100-apart      |"))
-    assert apart.split()[-4:] == ["8.00", "1.00", "1.00", "0.12"], "against raftd's put-100"
+    assert table[0] == "put-100 | 2,000 1.00 4.0 2.00 | 500 2.00 4.0 8.00"
+    assert table[1].startswith("put-100 | 4.00 (3.00-6.00) | 0.50 (0.50-0.50) | 1.00 ")
+    _, apart = (line for line in lines if line.startswith("put-100-apart      |"))
+    assert apart.split()[2::3] == ["8.00", "1.00", "1.00", "0.12"], "against raftd's put-100"
     assert all(len(line) <= 111 for line in lines)
 
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.etcd.io/etcd/pkg/transport"
 )
 
 type etcd struct {
@@ -25,9 +26,19 @@ func dial(target string, number int) (session, error) {
 	if *connections > 0 && number >= *connections {
 		return &etcd{opened[number%*connections], true}, nil
 	}
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{target}, DialTimeout: 5 * time.Second,
-	})
+	config := clientv3.Config{Endpoints: []string{target}, DialTimeout: 5 * time.Second}
+	if *tlsFiles != "" {
+		files := transport.TLSInfo{
+			TrustedCAFile: *tlsFiles + "/ca.pem",
+			CertFile:      *tlsFiles + "/server.pem",
+			KeyFile:       *tlsFiles + "/server.key",
+		}
+		var err error
+		if config.TLS, err = files.ClientConfig(); err != nil {
+			return nil, err
+		}
+	}
+	client, err := clientv3.New(config)
 	if err != nil {
 		return nil, err
 	}

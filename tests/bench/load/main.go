@@ -47,6 +47,8 @@ var (
 	connections = flag.Int("connections", 0, "clients share this many (etcd)")
 	operations  = flag.Uint64("operations", 0, "this many calls, on one key after the other; -duration is the most they may take")
 	watchers    = flag.Int("watchers", 0, "connections that watch all keys; a put of the only client ends when all have seen it")
+	watchAt     = flag.String("watch-at", "", "the node of the watchers, if it is not -target")
+	tlsFiles    = flag.String("tls", "", "a directory with ca.pem, server.pem and server.key (etcd)")
 	leases      = flag.Int("leases", 0, "leases that are kept alive meanwhile")
 	pids        = flag.String("pids", "", "processes whose CPU time is wanted, with commas between")
 )
@@ -160,6 +162,9 @@ func main() {
 	}
 	l := &load{}
 	sessions := open(count, func(session) error { return nil })
+	if *watchAt != "" {
+		*target, *connections = *watchAt, 0
+	}
 	others := open(*watchers, func(s session) error { return s.watch(l.unseen.Done) })
 	others = append(others, open(*leases, session.hold)...)
 	seed := make([]byte, 2)
