@@ -307,6 +307,7 @@ def tiny_histories(draw: st.DrawFn) -> list[Operation]:
 
 @settings(max_examples=1000, deadline=None)
 @given(tiny_histories())
+@pytest.mark.long
 def test_agrees_with_brute_force(operations: list[Operation]) -> None:
     assert (check(operations) is None) == brute_force(operations)
 

@@ -31,8 +31,8 @@ class Audience:
     def __init__(self) -> None:
         self._watches: dict[Watched, dict[Scope | None, dict[Watch, None]]] = {}
 
-    def __bool__(self) -> bool:
-        return bool(self._watches)
+    def __len__(self) -> int:
+        return len(self._watches)
 
     def __iter__(self) -> Iterator[Watch]:
         for scopes in self._watches.values():
@@ -54,12 +54,14 @@ class Audience:
         """Of the watchers that see some of these keys."""
         return [scope for scope, _, _ in self._groups(sorted(keys))]
 
-    def pass_on(self, found: Followed) -> None:
+    def pass_on(self, found: Followed) -> bool:
+        """Returns whether anybody watches these keys."""
         events = found.events
         order = sorted(range(len(events)), key=lambda place: events[place].key)
         sizes = [0, *accumulate(size_of(events[place]) for place in order)]
         left = MAX_PASSED_BYTES
-        for scope, watches, runs in self._groups([events[place].key for place in order]):
+        groups = [*self._groups([events[place].key for place in order])]
+        for scope, watches, runs in groups:
             size = sum(sizes[end] - sizes[start] for start, end in runs)
             is_incomplete = scope is not None and scope.previous and not found.has_previous
             if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES):
@@ -69,6 +71,7 @@ class Audience:
             left -= size
             places = sorted(place for start, end in runs for place in order[start:end])
             _send(changes_of(events[place] for place in places), watches)
+        return bool(groups)
 
     def _groups(
         self, keys: list[bytes]

@@ -40,12 +40,13 @@ from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.crowd import Crowd, Signal
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv import commands, selecting
-from raftd.state_machine.kv.queries import Followed, Following, Keys, Queue, Scope, Touched
+from raftd.state_machine.kv.queries import Followed, Following, Keys, Latest, Queue, Scope, Touched
 
 PROGRESS_INTERVAL = 5.0
 """Seconds after which a watcher without changes is told how far it has come."""
 PAUSE = 0.001
-"""Seconds in which changes gather before the watchers get them."""
+"""Seconds in which changes gather before the watchers get them, if there are many of either."""
+FEW_WATCHED = 256
 READ_TIMEOUT = 60.0
 RETRY_INTERVAL = 0.2
 _CHANGES = Reader(Lane.CHANGES)
@@ -97,7 +98,9 @@ class Watches:
         position = self._node.applied_index if after is None else after
         return Watch(self, (key, prefix), position, send_now, encode, reader_of(caller))
 
-    async def read(self, query: Following | Touched | Queue, reader: Reader = _CHANGES) -> Any:
+    async def read(
+        self, query: Following | Latest | Touched | Queue, reader: Reader = _CHANGES
+    ) -> Any:
         """What this node has applied: it asks no other. Raises Trimmed, CallFailed."""
         body = commands.encode(query)
         answer = await self._node.read(body, stale=True, timeout=READ_TIMEOUT, reader=reader)
@@ -143,16 +146,10 @@ class Watches:
             self.reporting = {watch: None for watch in self.reporting if not watch.report()}
             if self._node.applied_index <= self.seen:
                 await self._node.core.progressed.park()
-                await trio.sleep(PAUSE)
                 continue
             try:
-                touched: Keys = await self.read(Touched(self.seen))
-                scopes = self._watches.scopes(touched.keys)
-                previous = any(scope and scope.previous for scope in scopes)
-                if not scopes:
-                    self.seen = touched.last
-                while self.seen < touched.last:
-                    self._pass_on(await self._news(previous))
+                if len(self._watches) > FEW_WATCHED or not await self._pass_on_few():
+                    await self._pass_on_many()
             except Trimmed as error:
                 self.seen = error.first
                 for watch in self._watches:
@@ -160,6 +157,24 @@ class Watches:
             except CallFailed:  # the state cannot be read now
                 await trio.sleep(RETRY_INTERVAL)
         self._is_looking = False
+
+    async def _pass_on_few(self) -> bool:
+        """This needs no thread. Returns False if there are too many changes."""
+        found: Followed = await self.read(Latest(self.seen))
+        if found.last <= self.seen:
+            return False
+        self._pass_on(found)
+        return True
+
+    async def _pass_on_many(self) -> None:
+        await trio.sleep(PAUSE)
+        touched: Keys = await self.read(Touched(self.seen))
+        scopes = self._watches.scopes(touched.keys)
+        previous = any(scope and scope.previous for scope in scopes)
+        if not scopes:
+            self.seen = touched.last
+        while self.seen < touched.last:
+            self._pass_on(await self._news(previous))
 
     async def _news(self, previous: bool) -> Any:
         if previous:
@@ -170,7 +185,8 @@ class Watches:
     def _pass_on(self, found: Followed) -> None:
         """Nothing may wait in here: a watcher that waits has always got everything up to `seen`."""
         self.seen = found.last
-        self._watches.pass_on(found)
+        if self._watches.pass_on(found):
+            self._node.hurry()
 
 
 class Watch:

@@ -49,7 +49,7 @@ class Limits(msgspec.Struct, frozen=True):
     append_bytes: int = 1 << 20
     in_flight: int = 2
     uncommitted_bytes: int = 64 << 20
-    log_memory_bytes: int = 16 << 20
+    log_memory_bytes: int = 4 << 20
     segment_bytes: int = 64 << 20
     snapshot_log_bytes: int = 256 << 20
     log_tail_bytes: int = 64 << 20
@@ -239,6 +239,8 @@ class _Reading:
             self._problem("limits", "is not a table; write [limits] on a line of its own")
             return {}
         limits = self._checked("limits.", table, settings.LIMITS, _defaults(Limits))
+        if "log_memory_bytes" not in table and "append_bytes" in limits:
+            limits["log_memory_bytes"] = max(limits["log_memory_bytes"], limits["append_bytes"])
         for small, extra, large, why in _FITS:
             if small == "entry_bytes" and small not in table and large in limits:
                 limits[small] = max(_EARLY_ENTRY_BYTES, min(limits[small], limits[large] - extra))

@@ -81,9 +81,9 @@ class Algorithm:
     def rank(self, ranks: Mapping[str, int]) -> None:
         self._raft.rank(ranks)
 
-    def read_index(self) -> int:
+    def read_index(self, follower: str = "") -> int:
         """Raises NotLeader."""
-        ticket = self._raft.read_index(trio.current_time())
+        ticket = self._raft.read_index(trio.current_time(), follower)
         self.changed()
         return ticket
 

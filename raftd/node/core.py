@@ -66,3 +66,10 @@ class Core:
     progressed: ParkingLot
     """Wakes tasks when entries are added, removed, committed or applied."""
     timings: Timings = field(default_factory=Timings)
+
+    @property
+    def phase(self) -> float:
+        """From 0 to below 1, and different for each member. A node does heavy work earlier by this
+        fraction of its interval, so that the others can make a majority meanwhile."""
+        members = sorted({self.state.name, *self.state.configuration.members})
+        return members.index(self.state.name) / len(members)

@@ -64,6 +64,8 @@ class Loop:
         self._contacts = contacts
         self._recorder = recorder
         self._view: tuple[object, ...] = ()
+        self._defers = False
+        """Whether committed entries wait for the next update, which the end of a save brings."""
         self._deadline = math.inf
         """When the algorithm wants to be called, in trio's seconds."""
         self._timer = Timer(bool)
@@ -89,7 +91,10 @@ class Loop:
             self._saver.save(update, self._saved)
         else:
             self._send_after_save(update)
-        self._applier.advance(update.commit_index)
+        # The leader waits for a follower's save, whose thread would have to wait for the GIL.
+        self._defers = bool(update.entries and update.messages_after_save) and not self._defers
+        if not self._defers:
+            self._applier.advance(update.commit_index)
         for read in update.reads:
             self._reads.ready(read)
         for wanted in update.entries_wanted:

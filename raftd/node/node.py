@@ -226,6 +226,10 @@ class Node:
             return Promise.failed(refusal)
         return self.reads.read(query, stale=stale, timeout=timeout, reader=reader, floor=floor)
 
+    def hurry(self) -> None:
+        """Clients wait for what this node applies, so the leader should send it without delay."""
+        self.reads.hurry()
+
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
         """Why clients must ask another node; `None` if this one serves them."""
         if (reason := self.core.health.wrong_state) is not None:

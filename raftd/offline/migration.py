@@ -90,7 +90,7 @@ class _Migration:
             restoring.restore(machine, file, in_snapshot)
 
         def limit_write_ahead_log(_: int) -> None:
-            if machine.wants_checkpoint:
+            if machine.wants_checkpoint():
                 machine.checkpoint(alone=True)
 
         replay(machine, self._origin.reader(self._read), index, limit_write_ahead_log)

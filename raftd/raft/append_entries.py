@@ -6,13 +6,13 @@ import math
 from collections.abc import Iterable
 from functools import partial
 
-from raftd.raft import quorum
+from raftd.raft import pacing, quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse
 from raftd.raft.progress import SNAPSHOT, Progress
 from raftd.raft.roles import become_follower
-from raftd.raft.state import LEADER, State
+from raftd.raft.state import LEADER, Pacing, State
 from raftd.raft.update import EntriesWanted
 
 # ---- the leader
@@ -27,6 +27,7 @@ def start_leading(state: State, now: float) -> None:
     term = state.current_term
     state.note(f"leads term {term}", "info", event="leader-changed", peer=state.name)
     state.progress = {peer: Progress(state.log.last_index + 1, now) for peer in state.peers}
+    state.pacing = Pacing()
     state.term_start_index = state.log.last_index + 1
     state.heartbeat_deadline = now + state.settings.heartbeat_interval
     state.quorum_deadline = now + state.settings.election_timeout[0]
@@ -90,12 +91,12 @@ def entries_read(state: State, now: float, peer: str, entries: tuple[Entry, ...]
         _send(state, now, peer, progress, progress.next_index - 1, prev_log_term, entries)
 
 
-def send_heartbeats(state: State, now: float, *, to_all: bool = False) -> None:
+def send_heartbeats(state: State, now: float) -> None:
     """Paper 5.2: "periodic heartbeats (AppendEntries RPCs that carry no log entries)". They refer
     only to entries that the follower has acknowledged, so it can accept them at once."""
     interval = state.settings.heartbeat_interval
     for peer, progress in state.progress.items():
-        if to_all or now - progress.last_sent >= interval / 2:
+        if now - progress.last_sent >= interval / 2:
             send_heartbeat(state, now, peer, progress)
 
 
@@ -130,6 +131,8 @@ def _send(
         if prev_log_index == progress.match_index:
             progress.sure_id = request.request_id
         progress.next_index = entries[-1].index + 1
+        progress.entries_sent = now
+        progress.told_commit = min(state.commit_index, entries[-1].index)
         state.detail(
             "sends %s entries %d to %d after %d of term %d",
             peer,
@@ -220,6 +223,8 @@ def advance_commit_index(state: State) -> None:
     if index <= state.commit_index or state.log.term(index) != state.current_term:
         return
     state.commit_index = index
+    paced = state.pacing
+    paced.for_entries = pacing.prefer(state, paced.for_entries, lambda p: p.match_index >= index)
     state.detail("commits up to %d in term %d", index, state.current_term)
 
 

@@ -31,8 +31,12 @@ class Progress:
     __slots__ = (
         "acknowledged_id",
         "answers",
+        "asked_at",
+        "asked_id",
+        "entries_sent",
         "halvings",
         "has_lost",
+        "hurried_until",
         "in_flight",
         "last_contact",
         "last_sent",
@@ -70,8 +74,14 @@ class Progress:
         self.answers = True
         """Whether the latest request that has ended was answered."""
         self.last_sent = float("-inf")
+        self.entries_sent = self.asked_at = float("-inf")
+        """When it last got entries, and a heartbeat for a ReadIndex round."""
+        self.asked_id = 0
+        """The `required_id` of that round."""
+        self.hurried_until = float("-inf")
+        """Until then its own clients wait for what it applies."""
         self.told_commit = 0
-        """The commit index that the follower learns from the latest heartbeat."""
+        """The commit index that the follower learns from the latest request."""
         self.acknowledged_id = 0
         """Newest answered request of this term. It proves that this server led when it sent it."""
         self.snapshot_index = 0

@@ -7,6 +7,7 @@ save and one AppendEntries for each follower (group commit).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar, assert_never
 
@@ -15,6 +16,7 @@ from raftd.raft import (
     commit_notice,
     install_snapshot,
     membership,
+    pacing,
     read_index,
     request_vote,
     timeout_now,
@@ -179,13 +181,15 @@ class Raft:
         """Choose whether updates contain notes of level debug. By default they do."""
         self.state.has_details = wanted
 
-    def read_index(self, now: float) -> int:
+    def read_index(self, now: float, follower: str = "") -> int:
         """Ask for a linearizable read. The returned ticket comes back in an update's `reads`.
 
-        Raises NotLeader.
+        If a `follower` asks, it gets entries and commits at once for a while. Raises NotLeader.
         """
         self._now = now
         state = self._leading(None)
+        if follower in state.progress:
+            state.progress[follower].hurried_until = now + pacing.HURRY
         ticket = self._next_ticket
         self._next_ticket += 1
         read_index.ask(state, ticket)
@@ -310,16 +314,18 @@ class Raft:
         if membership.must_go(state):
             self._resign(now)
         timeout_now.continue_transfer(state)
-        last_index = state.log.last_index
+        last_index, state.pacing.deadline = state.log.last_index, math.inf
         for peer, progress in state.progress.items():
-            if progress.next_index <= last_index and progress.mode is not SNAPSHOT:
+            is_behind = progress.next_index <= last_index and progress.mode is not SNAPSHOT
+            if is_behind and pacing.may_send_entries(state, now, peer, progress):
                 append_entries.send_entries(state, now, peer, progress)
             if progress.mode is SNAPSHOT:
                 install_snapshot.send_chunk(state, now, peer, progress)
         if state.reads:
             read_index.confirm(state)
             read_index.send_round(state, now)
-            read_index.confirm(state)  # a leader without other voters needs no response
+            if len(state.configuration.voters) == 1:  # it may need no response
+                read_index.confirm(state)
         commit_notice.tell_followers(state, now)
 
     def _leading(self, transfer_note: str | None) -> State:

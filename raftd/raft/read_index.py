@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftd.raft import append_entries, quorum
+from raftd.raft import append_entries, pacing, quorum
 from raftd.raft.state import PendingRead, State
 from raftd.raft.update import ReadReady
 
@@ -16,12 +16,20 @@ def ask(state: State, ticket: int) -> None:
 def send_round(state: State, now: float) -> None:
     """Thesis 6.4: "issues a new round of heartbeats and waits for their acknowledgments from a
     majority". There is one round at a time, and it serves all reads that arrived before it."""
-    if not state.reads or state.reads[0].required_id is not None:
+    if not state.reads:
         return
-    required_id = state.next_request_id
-    append_entries.send_heartbeats(state, now, to_all=True)
-    for read in state.reads:
-        read.required_id = required_id
+    required_id = state.reads[0].required_id
+    if required_id is None:
+        required_id = state.next_request_id
+        for read in state.reads:
+            read.required_id = required_id
+    preferred = state.pacing.for_reads
+    for peer, progress in state.progress.items():
+        if progress.asked_id < required_id and (
+            peer in preferred or pacing.may_send(state, now, preferred, progress.asked_at)
+        ):
+            progress.asked_id, progress.asked_at = required_id, now
+            append_entries.send_heartbeat(state, now, peer, progress)
 
 
 def confirm(state: State) -> None:
@@ -34,7 +42,10 @@ def confirm(state: State) -> None:
             break
         released += 1
         state.reads_ready.append(ReadReady(read.ticket, read.index))
-    del state.reads[:released]
+    if released:
+        paced, last = state.pacing, state.reads[released - 1].required_id or 0
+        paced.for_reads = pacing.prefer(state, paced.for_reads, lambda p: p.acknowledged_id >= last)
+        del state.reads[:released]
 
 
 def _acknowledged(state: State, required_id: int) -> bool:

@@ -78,8 +78,8 @@ class Settings(msgspec.Struct, frozen=True):
 
     A leader with more than `max_uncommitted_bytes` of uncommitted entries refuses new commands.
     `tail_bytes` limits how many saved and committed entries stay in memory for followers.
-    A busy leader waits `commit_notice_pause` for another entry before it tells followers of a
-    commit. With None, they learn of it with the next entry or heartbeat, as in the paper.
+    A busy leader holds back for `batch_pause` what no client waits for (pacing.py and
+    commit_notice.py). With None, it sends exactly the messages of the paper.
     """
 
     election_timeout: tuple[float, float] = (1.0, 2.0)
@@ -89,7 +89,7 @@ class Settings(msgspec.Struct, frozen=True):
     max_uncommitted_bytes: int = 64 << 20
     tail_bytes: int = 16 << 20
     snapshot_chunk_bytes: int = 256 << 10
-    commit_notice_pause: float | None = 0.01
+    batch_pause: float | None = 0.015
 
 
 class PendingRead:
@@ -118,9 +118,12 @@ class Transfer:
         self.sent = False
 
 
-class Notice(msgspec.Struct):
-    """When a leader tells followers of its last commit: see commit_notice.py."""
+class Pacing(msgspec.Struct):
+    """When a leader sends what can wait: see pacing.py and commit_notice.py."""
 
+    for_entries: tuple[str, ...] = ()
+    for_reads: tuple[str, ...] = ()
+    """The preferred followers; empty until a majority has answered."""
     committed_at: float | None = None
     """Since when the whole log is committed."""
     pause: float = 0.0
@@ -189,7 +192,7 @@ class State:
         self.term_start_index = 0
         self.heartbeat_deadline = math.inf
         self.quorum_deadline = math.inf
-        self.notice = Notice()
+        self.pacing = Pacing()
         self.reads: list[PendingRead] = []
         self.transfer: Transfer | None = None
         self.next_request_id = 1

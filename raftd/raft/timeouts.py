@@ -10,7 +10,7 @@ from raftd.raft.state import LEADER, State
 def next_deadline(state: State) -> float:
     if state.role is not LEADER:
         return state.election_deadline
-    deadline = min(state.heartbeat_deadline, state.quorum_deadline, state.notice.deadline)
+    deadline = min(state.heartbeat_deadline, state.quorum_deadline, state.pacing.deadline)
     return deadline if state.transfer is None else min(deadline, state.transfer.deadline)
 
 

@@ -48,7 +48,8 @@ def keep(cursor: sqlite3.Cursor, batch: Sequence[Committed], results: Sequence[b
             newest = {node: last for node, last in newest.items() if node in entry.members}
     for node, last in newest.items():
         cursor.execute(_FORGET, (node, last.oldest_id, last.id))
-        cursor.execute(_ADD, (node, last.id, _encode(new[node])))
+        wanted = {id_: result for id_, result in new[node].items() if id_ >= last.oldest_id}
+        cursor.execute(_ADD, (node, last.id, _encode(wanted)))
 
 
 def _forget_others(cursor: sqlite3.Cursor, members: Sequence[str]) -> None:

@@ -42,7 +42,7 @@ logger = logging.getLogger("raftd.state")
 PAGE_BYTES = 2048
 """A put writes whole pages to the write-ahead log. Smaller ones make large values slower."""
 _WAL_LIMIT = 64 << 20
-_CACHE_KIB = 16 << 10
+_CACHE_KIB = 8 << 10
 _PATIENCE = 0.1
 """Seconds for which another process may keep the database locked: the event loop may wait here."""
 

@@ -59,6 +59,11 @@ class Pace:
         return results
 
 
+def is_paced() -> bool:
+    """Whether the caller runs within `Pace.apply`."""
+    return _deadline.get() is not None
+
+
 def in_time(connection: sqlite3.Connection, work: Callable[..., T], *args: object) -> T:
     """Do `work`. Within `Pace.apply`, an exception ends it when the time is over."""
     deadline = _deadline.get()

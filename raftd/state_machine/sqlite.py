@@ -1,7 +1,7 @@
 """The replicated state in one SQLite file: `SqliteState`.
 
-`apply` changes it, with one transaction for a batch of committed entries. `read` and `snapshot`
-return what is in it. This module does not know what the tables mean: tables.py explains that.
+`apply` changes it, as batches.py explains. `read` and `snapshot` return what is in it. This module
+does not know what the tables mean: tables.py explains that.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import errno
 import logging
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from raftd.state_machine import answers, copies, database, formats
+from raftd.state_machine.batches import Batches
 from raftd.state_machine.content_hash import content_hash
-from raftd.state_machine.errors import Damaged, OSErrors, give_up, remove
+from raftd.state_machine.errors import Damaged, OSErrors, StateError, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
-from raftd.state_machine.pace import in_time
 from raftd.state_machine.readers import Readers
 from raftd.state_machine.state_machine import Committed
 from raftd.state_machine.tables import Tables
@@ -32,8 +32,6 @@ _LITTLE_BYTES = 1 << 20
 """At most this much of SQLite's write-ahead log is left for the time when nothing is applied."""
 _STEPS_BETWEEN_LOOKS = 20_000
 """SQLite asks after so many of its steps, some milliseconds, whether a snapshot should stop."""
-
-_ADVANCE = "UPDATE position SET last_applied_index = ?, last_applied_term = ?, context = ?"
 
 
 class SqliteState:
@@ -67,25 +65,19 @@ class SqliteState:
 
     def _open(self) -> None:
         self._writer = database.open_writer(self._path, self._tables, durable=self._durable)
-        self._cursor = self._writer.cursor()
-        self._transaction = database.Transaction(self._writer, "IMMEDIATE")
-        self._last_applied, self._last_applied_term = database.position(self._writer)
-        self._context = database.context(self._writer)
+        self._batches = Batches(self._writer, self._tables)
         self._began_at = database.began_at(self._writer)
-        self._level = 0
-        """The feature level of the last batch since the file was opened."""
         self._syncing = database.Syncing(self._path) if self._durable else None
-        self._logged_bytes = 0
-        """About how much SQLite's write-ahead log has grown since the last checkpoint."""
+        self._checkpointed_bytes = 0
 
     @property
     def last_applied(self) -> int:
-        return self._last_applied
+        return self._batches.index
 
     @property
     def last_applied_term(self) -> int:
         """The term of the entry at `last_applied`; 0 for none."""
-        return self._last_applied_term
+        return self._batches.term
 
     @property
     def began_at(self) -> int:
@@ -93,7 +85,7 @@ class SqliteState:
 
     @property
     def context(self) -> bytes:
-        return self._context
+        return self._batches.context
 
     def apply(
         self,
@@ -103,58 +95,51 @@ class SqliteState:
         """A result is what the tables return, or b"" for an entry without a command."""
         if not batch:
             return []
-        assert batch[0].index == self._last_applied + 1, "entries are applied in order"
-        level = batch[0].feature_level
-        with self._os_errors, self._transaction as cursor:
-            if level != self._level:
-                formats.upgrade(cursor, self._tables, level)
-            results = in_time(self._writer, self._results, cursor, batch)
-            answers.keep(cursor, batch, results)
-            last = batch[-1]
-            kept = self._context if context is None else context(results)
-            cursor.execute(_ADVANCE, (last.index, last.term, kept))
-        self._context, self._level = kept, level
-        self._last_applied, self._last_applied_term = last.index, last.term
-        return results
+        assert batch[0].index == self._batches.index + 1, "entries are applied in order"
+        with self._os_errors:
+            return self._batches.apply(batch, context)
 
-    def _results(self, cursor: sqlite3.Cursor, batch: Sequence[Committed]) -> list[bytes]:
-        apply = self._tables.apply
-        results = []
-        rows, copied = self._writer.total_changes, self._tables.copied_bytes
-        logged = 2 * database.PAGE_BYTES  # for the position and the answers
-        for entry in batch:
-            result = b""
-            if entry.body is not None:
-                result = apply(cursor, entry)
-                logged += len(entry.body)
-            results.append(result)
-        # A put changes two rows, and one of them is beside that of the last put.
-        pages = (self._writer.total_changes - rows) // 2
-        self._logged_bytes += (
-            logged + self._tables.copied_bytes - copied + pages * database.PAGE_BYTES
-        )
-        return results
+    @property
+    def wants_flush(self) -> bool:
+        return bool(self._batches.unflushed)
+
+    def flush(self) -> None:
+        with self._os_errors:
+            self._batches.flush()
 
     def answers(self, node: str) -> dict[bytes, bytes]:
+        self.flush()
         with self._os_errors:
-            return answers.find(self._cursor, node)
+            return answers.find(self._writer.cursor(), node)
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        self._cursor.execute("BEGIN")
+        if self._batches.unflushed:  # they have a transaction
+            yield
+            return
+        self._writer.execute("BEGIN")
         try:
             yield
         finally:
-            if self._writer.in_transaction:  # after some errors, SQLite has ended it
-                self._cursor.execute("COMMIT")
+            self._writer.commit()  # after some errors, SQLite has ended it already
 
     def read_now(self, query: bytes) -> bytes:
         """Asks in the event loop, where nothing is applied meanwhile."""
-        with self._os_errors:
-            return self._tables.query(self._cursor, query, self._last_applied)
+        try:
+            return self._batches.query(query)
+        except sqlite3.Error:
+            with self._os_errors:
+                raise
 
     def read(self, query: bytes) -> bytes:
         """Raises ValueError if `query` makes no sense."""
+        batches = self._batches
+        try:
+            self.flush()
+        except StateError:  # reads also work on a full disk
+            with batches.lock, self._os_errors:
+                if batches.unflushed:
+                    return batches.query(query)
         with (
             self._os_errors,
             self._readers.connection() as connection,
@@ -166,33 +151,33 @@ class SqliteState:
     def is_quick(self, query: bytes) -> bool:
         return self._tables.is_quick(query)
 
-    @property
-    def wants_checkpoint(self) -> bool:
-        return self._syncing is not None and self._logged_bytes >= CHECKPOINT_BYTES
+    def wants_checkpoint(self, phase: float = 0.0) -> bool:
+        lead = int(phase * CHECKPOINT_BYTES)
+        due = ((self._checkpointed_bytes + lead) // CHECKPOINT_BYTES + 1) * CHECKPOINT_BYTES
+        return self._syncing is not None and self._batches.logged_bytes + lead >= due
 
     def checkpoint(self, alone: bool) -> None:
         if self._syncing is None:
             return
         with self._os_errors:
+            self._batches.flush()
             if not alone:
                 self._checkpoint_most()
                 return
             database.checkpoint(self._path)
             # The first commit after a checkpoint begins the write-ahead log anew, and syncs that:
-            # it must not be one in the event loop. SQLite writes only what has changed.
-            with self._transaction as cursor:
-                for term in (self._last_applied_term + 1, self._last_applied_term):
-                    cursor.execute(_ADVANCE, (self._last_applied, term, self._context))
-        self._logged_bytes = 0
+            # it must not be one in the event loop.
+            self._batches.keep(self.context)
+        self._checkpointed_bytes = self._batches.logged_bytes
 
     def _checkpoint_most(self) -> None:
         """Each pass leaves what was applied during it, which is less each time."""
         assert self._syncing is not None
         for _ in range(_PASSES):
-            before = self._logged_bytes
+            before = self._batches.logged_bytes
             database.checkpoint(self._path)
             self._syncing.sync()
-            if self._logged_bytes - before < _LITTLE_BYTES:
+            if self._batches.logged_bytes - before < _LITTLE_BYTES:
                 break
 
     def check(self) -> None:
@@ -206,6 +191,7 @@ class SqliteState:
                 connection.set_progress_handler(None, 0)
 
     def hash_later(self) -> Callable[[], int]:
+        self.flush()
         with self._os_errors:
             # None of the readers', which `restore` and `close` wait for.
             connection = database.connect(self._path, mode="ro")
@@ -220,14 +206,14 @@ class SqliteState:
         return compute
 
     def keep(self, context: bytes) -> None:
-        with self._os_errors, self._transaction as cursor:
-            cursor.execute(_ADVANCE, (self._last_applied, self._last_applied_term, context))
-        self._context = context
+        with self._os_errors:
+            self._batches.keep(context)
 
     def snapshot(self, path: Path) -> int:
         """The copy is a SQLite file without a write-ahead log. `close` ends this early."""
         if path.exists():
             raise FileExistsError(errno.EEXIST, "a snapshot goes to a new file", str(path))
+        self.flush()
         with OSErrors(path, self._path):
             source = database.connect(self._path, mode="ro")
             try:
@@ -266,17 +252,17 @@ class SqliteState:
             with _as_snapshot(path):
                 copies.copy(path, self._incoming, self._tables)
                 copies.verify(self._incoming, self._tables, path)
-            with self._os_errors, self._readers.paused():
+            with self._os_errors, self._readers.paused(), self._batches.lock:
                 remove(self._path)
                 # SQLite sees that its file is gone, and leaves alone what has its name next.
-                self._writer.close()
+                self._batches.close()
                 if self._syncing is not None:
                     self._syncing.close()
                 database.rename(self._incoming, self._path)
                 self._open()
         finally:
             remove(self._incoming)
-        logger.debug("restored the state from %s, index %d", path, self._last_applied)
+        logger.debug("restored the state from %s, index %d", path, self.last_applied)
 
     def scratch(self) -> SqliteState:
         return SqliteState(self._path.parent, self._make_tables, durable=False)
@@ -289,10 +275,15 @@ class SqliteState:
 
     def close(self) -> None:
         """Make the state durable. If that fails, the file is deleted (StateLost)."""
-        if not self._closed:
-            self._closed = True
-            self._readers.close()
-            self._writer.close()
+        if self._closed:
+            return
+        self._closed = True
+        self._readers.close()
+        try:
+            with suppress(StateError):  # the log has these entries
+                self.flush()
+        finally:
+            self._batches.close()
             if self._syncing is None:
                 remove(self._path)
             else:

@@ -144,8 +144,17 @@ class StateMachine(Protocol):
         ...
 
     @property
-    def wants_checkpoint(self) -> bool:
-        """Is another `checkpoint` due, because much was applied since the last one?"""
+    def wants_flush(self) -> bool:
+        """Are some applied entries only in this process's memory?"""
+        ...
+
+    def flush(self) -> None:
+        """Write them to the file. Raises OSError, as `apply`; they stay applied even then."""
+        ...
+
+    def wants_checkpoint(self, phase: float = 0.0) -> bool:
+        """Is another `checkpoint` due, because much was applied since the last one? All are due
+        earlier by `phase`, a fraction of their interval."""
         ...
 
     def checkpoint(self, alone: bool) -> None:

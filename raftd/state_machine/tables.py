@@ -1,8 +1,8 @@
 """The interface between the SQLite file and the tables in it: `Tables`.
 
 The replicated state is one SQLite file on each node. `SqliteState` (sqlite.py) owns the file, and
-does everything that is the same for any content: it applies committed entries in batches, each in
-one transaction; remembers up to which entry; gives each reader thread a connection; writes
+does everything that is the same for any content: it applies committed entries in atomic
+batches; remembers up to which entry; gives each reader thread a connection; writes
 checkpoints and snapshots, and replaces the state by a snapshot; hashes the rows of all tables, so
 that the nodes can compare their states. It does not know what the tables mean.
 
@@ -10,9 +10,9 @@ that the nodes can compare their states. It does not know what the tables mean.
 finds in them. The key-value store (kv/tables.py) is the one that raftd uses. This is how a put
 reaches it, after its log entry has been committed:
 
-1. `SqliteState.apply` begins a transaction for all entries that are waiting.
-2. It calls `Tables.apply` for each command among them. That changes rows and returns the result.
-3. It stores the results and the index of the last entry in the same transaction, and commits.
+1. `SqliteState.apply` begins a transaction, unless one is open.
+2. It calls `Tables.apply` for each command that waits. That changes rows and returns the result.
+3. `flush` stores the results and the index of the last entry in the same transaction, and commits.
 
 Every node applies the same commands, and all must end with the same rows and results. The nodes
 compare both. A node that differs stops serving. Therefore:

@@ -19,8 +19,8 @@ Some of what raftd does is missing in the specification. It rejects a trace from
 
 * a snapshot for a server that has a log, and joint configurations;
 * a term that a leader learned from a server which knows it only from a pre-vote;
-* an AppendEntries that begins before the receiver's commit index and ends after it, as happens when
-  messages were lost or reordered: etcd responds, and ignores the new entries;
+* an AppendEntries that begins before the receiver's commit index, as happens when messages were
+  lost or reordered: etcd responds with its commit index, and ignores the entries;
 * a server that is killed after it has saved some of its newest entries, but not all, or a leader
   that is killed after it has sent entries but before it has saved them (thesis 10.2.1): in the
   specification, a "Ready" saves everything.

@@ -18,7 +18,8 @@ from pathlib import Path
 from raftd.open_files import patiently
 
 PRIVATE = 0o700
-_ZEROS = bytes(1 << 20)
+_ZEROS = bytes(64 << 10)
+"""Linux may cache a write as one folio, then walk all its blocks for each later small write."""
 
 
 @contextmanager

@@ -20,7 +20,7 @@ from raftd.wire.client_messages import ReportRequest
 from tests.node.cluster import running
 from tests.node.test_disk_trouble import failing
 
-pytestmark = pytest.mark.usefixtures("autojump_clock", "free_mib")
+pytestmark = pytest.mark.usefixtures("free_mib")
 TIGHT = ("no-tolerance", "cluster")
 
 
@@ -39,7 +39,7 @@ async def found(host):
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
-async def test_a_healthy_cluster_has_none(tmp_path, count):
+async def test_a_healthy_cluster_has_none(autojump_clock, tmp_path, count):
     async with running(tmp_path, count) as cluster:
         await (await cluster.leader()).put("a", "1")
         await trio.sleep(1)
@@ -49,12 +49,12 @@ async def test_a_healthy_cluster_has_none(tmp_path, count):
             assert await health(host).why_not_ready() is None
 
 
-async def test_a_quorum_in_which_nobody_may_lead(tmp_path):
+async def test_a_quorum_in_which_nobody_may_lead(autojump_clock, tmp_path):
     async with running(tmp_path, 2, priorities={"n1": 0, "n2": 0}) as cluster:
         assert "priority 0" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
 
 
-async def test_a_partition_from_both_sides(tmp_path):
+async def test_a_partition_from_both_sides(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         away, other = await cluster.followers()
         cluster.network.isolate(away.name, cluster.names)
@@ -72,7 +72,7 @@ async def test_a_partition_from_both_sides(tmp_path):
         assert await found(away) == {}
 
 
-async def test_a_one_way_partition_is_no_dead_member(tmp_path):
+async def test_a_one_way_partition_is_no_dead_member(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader, (deaf, other) = await cluster.leader(), await cluster.followers()
         cluster.network.addresses[deaf.name] = "nowhere"
@@ -84,7 +84,7 @@ async def test_a_one_way_partition_is_no_dead_member(tmp_path):
             assert (("not-ready", asked.name) in seen) == (asked is deaf)
 
 
-async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(tmp_path):
+async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader, (away, other) = await cluster.leader(), await cluster.followers()
         cluster.network.isolate(leader.name, [away.name])
@@ -94,7 +94,7 @@ async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(tmp_path):
         assert seen[TIGHT].blocks_reboot
 
 
-async def test_followers_that_cannot_reach_each_other(tmp_path):
+async def test_followers_that_cannot_reach_each_other(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         one, two = await cluster.followers()
         cluster.network.isolate(one.name, [two.name])
@@ -102,8 +102,7 @@ async def test_followers_that_cannot_reach_each_other(tmp_path):
         assert "partial" in (await found(one))["link-down", two.name].cause
 
 
-@pytest.mark.long
-async def test_disks(tmp_path, free_mib):
+async def test_disks(autojump_clock, tmp_path, free_mib):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
         mend = failing(sick, DiskFull("write", tmp_path, errno.ENOSPC))
@@ -121,12 +120,13 @@ async def test_disks(tmp_path, free_mib):
         assert list(await found(leader)) == [("disk-slow", sick.name)]
         for _ in range(25):
             await sick.put("a", "3")
+            await trio.sleep(0.05)
         assert await found(leader) == {}
         free_mib(900)
         assert list(await found(leader)) == [("disk-low", name) for name in cluster.names]
 
 
-async def test_a_follower_that_applies_nothing(tmp_path):
+async def test_a_follower_that_applies_nothing(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader, (stuck, _) = await cluster.leader(), await cluster.followers()
         async with stuck.node.core.machine_lock:
@@ -137,7 +137,7 @@ async def test_a_follower_that_applies_nothing(tmp_path):
             assert list(await found(leader)) == [("follower-behind", stuck.name)]
 
 
-async def test_a_wiped_node_and_a_diverged_one(tmp_path):
+async def test_a_wiped_node_and_a_diverged_one(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
         sick.node.core.health.distrust_state("its state differs")
@@ -151,7 +151,7 @@ async def test_a_wiped_node_and_a_diverged_one(tmp_path):
             assert "wiped" in (await found(asked))["member-refused", sick.name].cause
 
 
-async def test_members_that_differ(tmp_path):
+async def test_members_that_differ(autojump_clock, tmp_path):
     async with running(tmp_path, started=("n1", "n3")) as cluster:
         cluster.settings = msgspec.structs.replace(cluster.settings, entry_bytes=4096)
         await cluster.start("n2")
@@ -162,7 +162,7 @@ async def test_members_that_differ(tmp_path):
         assert {each.host for each in seen.values()} == {"n2"}
 
 
-async def test_a_member_of_the_earlier_release_has_no_vitals(tmp_path):
+async def test_a_member_of_the_earlier_release_has_no_vitals(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
         old, cluster["n2"].warning = cluster["n2"].node.status_view, "it expires"

@@ -19,7 +19,7 @@ from raftd.state_machine.kv.locks import key_of
 from tests.api.test_findings import found, health, later
 from tests.node.cluster import NOON, running
 
-pytestmark = pytest.mark.usefixtures("autojump_clock", "free_mib")
+pytestmark = pytest.mark.usefixtures("free_mib")
 BROKEN = f"{states.BROKEN}has failed"
 ROOT = {"caller": DAEMON, "timeout": 5}
 UNITS = {
@@ -38,7 +38,7 @@ UNITS = {
 }
 
 
-async def test_services(tmp_path):
+async def test_services(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
         for unit, (said, _, _) in UNITS.items():
@@ -61,8 +61,7 @@ async def test_services(tmp_path):
             await health(cluster["n1"]).status(caller=Caller.remote("patroni"))
 
 
-@pytest.mark.long
-async def test_jobs(tmp_path):
+async def test_jobs(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
 
@@ -86,6 +85,7 @@ async def test_jobs(tmp_path):
         await record("n2", "newer", boot="c")
         await record("n3", "silent")
         await cluster["n1"].put("raftd/jobs/junk", "[" * 5000)
+        await trio.sleep(1)
         seen = await found(cluster["n1"])
         assert list(seen) == [
             *(("job-failed", job) for job in ("failed", "junk")),
@@ -102,7 +102,7 @@ async def test_jobs(tmp_path):
         }
 
 
-async def test_a_stuck_reboot_blocks_the_others(tmp_path):
+async def test_a_stuck_reboot_blocks_the_others(autojump_clock, tmp_path):
     assert (rules.REBOOT_MS, rules.SILENCE_MS) == (turns.MOST_MS, losses.SILENCE_MS)
     async with running(tmp_path) as cluster:
         await cluster["n1"].put(turns.KEY, '{"node": "n2", "boot": "a", "drained": false}')

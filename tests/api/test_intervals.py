@@ -25,7 +25,6 @@ from raftd.state_machine.kv.commands import (
 from tests.api.test_access import MEMBER, REMOTE, ROOT, code_of, serving, take
 from tests.node.cluster import running, until
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 ALL = b"\0", b"\0"
 
 
@@ -52,7 +51,7 @@ def watching(api, key, end, after, previous=False, **options):
     return api.intervals.watch(key, end, after=after, previous=previous, caller=caller, **options)
 
 
-async def test_stale_reads_wait_for_the_nodes_own_writes(tmp_path):
+async def test_stale_reads_wait_for_the_nodes_own_writes(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, node):
         async with node.core.machine_lock:
             put = await api.intervals.put(b"k", b"v", **REMOTE)
@@ -63,7 +62,7 @@ async def test_stale_reads_wait_for_the_nodes_own_writes(tmp_path):
         assert (await remote).items == (await local,)
 
 
-async def test_on_a_node_that_stays_behind_only_local_stale_reads_succeed(tmp_path):
+async def test_on_a_node_that_stays_behind_only_local_stale_reads_succeed(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, node), node.core.machine_lock:
         await api.intervals.put(b"k", b"v", **REMOTE)
         assert await api.store.get(b"k", stale=True, **MEMBER) is None
@@ -71,7 +70,7 @@ async def test_on_a_node_that_stays_behind_only_local_stale_reads_succeed(tmp_pa
         assert not any(node.reads._behind.values())
 
 
-async def test_reads_and_bad_requests_stay_out_of_the_log(tmp_path):
+async def test_reads_and_bad_requests_stay_out_of_the_log(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, node):
         last = (await api.store.put(b"raftd/x", b"", **ROOT)).revision
         done = await do(api, Select(*ALL), Select(b"raftd/x"))
@@ -89,7 +88,7 @@ async def test_reads_and_bad_requests_stay_out_of_the_log(tmp_path):
         assert node.core.state.commit_index == last
 
 
-async def test_nothing_works_before_the_level(tmp_path):
+async def test_nothing_works_before_the_level(autojump_clock, tmp_path):
     async with serving(tmp_path, features.CHECKS) as (api, _):
         for call in (
             select(api, b"k"),
@@ -101,7 +100,7 @@ async def test_nothing_works_before_the_level(tmp_path):
             assert await code_of(call) == Code.NOT_UPGRADED
 
 
-async def test_a_request_of_etcds_size_needs_the_level(tmp_path):
+async def test_a_request_of_etcds_size_needs_the_level(autojump_clock, tmp_path):
     value = bytes(1536 << 10)
     async with serving(tmp_path / "old", features.CHECKS) as (api, _):
         assert await code_of(api.store.put(b"k", value, **ROOT)) == Code.TOO_LARGE
@@ -111,14 +110,16 @@ async def test_a_request_of_etcds_size_needs_the_level(tmp_path):
         assert await code_of(do(api, Assign(b"k", bytes(2 << 20)))) == Code.TOO_LARGE
 
 
-async def test_results_that_cannot_be_read_are_never_a_short_list(tmp_path, monkeypatch):
+async def test_results_that_cannot_be_read_are_never_a_short_list(
+    autojump_clock, tmp_path, monkeypatch
+):
     monkeypatch.setattr(selecting, "MAX_BYTES", 100)
     async with following(tmp_path) as (api, _):
         assert await code_of(do(api, Assign(b"k", b""), Select(b"k"))) == Code.OUTCOME_UNKNOWN
         assert await code_of(do(api, Remove(b"x"), Select(b"k"))) == Code.READS_TOO_MUCH
 
 
-async def test_roots_lock_is_guarded(tmp_path):
+async def test_roots_lock_is_guarded(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _):
         lease, key = await take(api, ROOT)
         for step in (
@@ -135,7 +136,7 @@ async def test_roots_lock_is_guarded(tmp_path):
         assert [item.key for item in (await select(api, *ALL)).items] == [key]
 
 
-async def test_compaction_is_only_for_intervals(tmp_path):
+async def test_compaction_is_only_for_intervals(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _):
         old, new = [(await api.intervals.put(b"k", b"", **REMOTE)).revision for _ in range(2)]
         await api.intervals.compact(new, **REMOTE)
@@ -148,7 +149,9 @@ async def test_compaction_is_only_for_intervals(tmp_path):
 
 
 @pytest.mark.parametrize(("size", "is_waiting"), [*product((1, 600_000), (False, True))])
-async def test_each_watcher_gets_its_own_view_of_a_revision(tmp_path, size, is_waiting):
+async def test_each_watcher_gets_its_own_view_of_a_revision(
+    autojump_clock, tmp_path, size, is_waiting
+):
     got = {}
 
     async def receive(name, watch):
@@ -179,7 +182,7 @@ async def test_each_watcher_gets_its_own_view_of_a_revision(tmp_path, size, is_w
     assert got["previous"].events[1].previous.value == bytes(size)
 
 
-async def test_progress_is_reported_as_soon_as_it_is_true(tmp_path):
+async def test_progress_is_reported_as_soon_as_it_is_true(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _), trio.open_nursery() as nursery:
         with watching(api, b"k", b"", api.intervals.revision) as watch:
 
@@ -194,7 +197,7 @@ async def test_progress_is_reported_as_soon_as_it_is_true(tmp_path):
                     assert await watch.next() == Change(api.intervals.revision)
 
 
-async def test_leases_with_ids_and_their_time_left(tmp_path):
+async def test_leases_with_ids_and_their_time_left(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _):
         leases = api.remote_leases
         await take(api, MEMBER)
@@ -215,7 +218,7 @@ async def test_leases_with_ids_and_their_time_left(tmp_path):
         assert await leases.time_to_live(1, keys=False, **REMOTE) is None
 
 
-async def test_a_chosen_id_neither_blocks_a_grant_nor_revives_a_session(tmp_path):
+async def test_a_chosen_id_neither_blocks_a_grant_nor_revives_a_session(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _):
         taken = (await api.intervals.put(b"k", b"", **REMOTE)).revision + 2
         await api.remote_leases.grant(30_000, taken, **REMOTE)
@@ -227,7 +230,7 @@ async def test_a_chosen_id_neither_blocks_a_grant_nor_revives_a_session(tmp_path
                 await api.leases.keep_before_stopping(), await session.next()
 
 
-async def test_a_node_that_is_behind_promises_no_time_of_an_earlier_lease(tmp_path):
+async def test_a_node_that_is_behind_promises_no_time_of_an_earlier_lease(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, node):
         await api.remote_leases.grant(50_000, 1, **REMOTE)
         await trio.sleep(2)

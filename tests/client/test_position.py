@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ class Server:
     st.booleans(),
     st.data(),
 )
+@pytest.mark.long
 def test_each_revision_once_and_in_order(
     writes: list[Write], current: bool, data: st.DataObject
 ) -> None:

@@ -107,6 +107,7 @@ _ALMOST = st.dictionaries(st.sampled_from(["parameters", "error", "continues", "
 
 
 @given(st.lists(st.binary() | _ALMOST.map(lambda fields: message(**fields))), st.booleans())
+@pytest.mark.long
 def test_any_bytes_give_replies_or_the_one_exception(pieces: list[bytes], more: bool) -> None:
     core = Protocol()
     numbers = [core.call(PING, more=more)[0] for _ in range(3)]

@@ -116,6 +116,7 @@ def real_node(tmp_path: Path) -> Iterator[Node]:
 
 
 @pytest.mark.system
+@pytest.mark.long
 def test_no_step_is_lost_while_a_node_is_restarted(
     make_client: MakeClient, real_node: Node
 ) -> None:

@@ -53,7 +53,7 @@ def test_only_members_are_required(file: Path) -> None:
             append_bytes=1 << 20,
             in_flight=2,
             uncommitted_bytes=64 << 20,
-            log_memory_bytes=16 << 20,
+            log_memory_bytes=4 << 20,
             segment_bytes=64 << 20,
             snapshot_log_bytes=256 << 20,
             connections=1024,

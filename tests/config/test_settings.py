@@ -110,6 +110,11 @@ def test_limits_that_do_not_fit_together_are_refused(file: Path, line: str, expe
     assert problem(file, f"{ONE}[limits]\n{line}\n").startswith(expected)
 
 
+def test_the_log_in_memory_has_room_for_a_large_append(file):
+    limits = loaded(file, f"{ONE}[limits]\nappend_bytes = {16 << 20}\n").limits
+    assert limits.log_memory_bytes == 16 << 20
+
+
 def test_the_tail_of_the_log_is_at_most_half_of_it(file: Path) -> None:
     """A default is lowered automatically, but a value in the file is never changed silently."""
     small = f"{ONE}[limits]\nsegment_bytes = 2_000_000\nsnapshot_log_bytes = 2_000_001\n"

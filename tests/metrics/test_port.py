@@ -20,7 +20,7 @@ from tests.metrics.reading import parse
 from tests.node.cluster import Held
 from tests.system.node import REPOSITORY
 
-pytestmark = pytest.mark.usefixtures("autojump_clock", "free_mib")
+pytestmark = pytest.mark.usefixtures("free_mib")
 ROOT = {"caller": DAEMON, "timeout": 5}
 
 
@@ -50,7 +50,7 @@ async def scraped(directory):
             yield etcd, scraper
 
 
-async def test_every_metric_has_a_value_and_no_keys(tmp_path):
+async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         api = etcd.port.api
         await trio.sleep(1)
@@ -86,7 +86,7 @@ async def test_every_metric_has_a_value_and_no_keys(tmp_path):
     assert expected.items() - parse(text).items() == set()
 
 
-async def test_a_partitioned_node_is_live_but_not_ready(tmp_path):
+async def test_a_partitioned_node_is_live_but_not_ready(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         assert await scraper.health() == [200, 200]
         etcd.isolate()
@@ -102,7 +102,7 @@ async def test_a_partitioned_node_is_live_but_not_ready(tmp_path):
         assert (await scraper.metrics())["findings critical"] == 0
 
 
-async def test_a_stalled_disk(tmp_path):
+async def test_a_stalled_disk(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         held = [Held(etcd.host, name) for name in ("save", "_sizes")]
         try:
@@ -127,7 +127,7 @@ async def test_a_stalled_event_loop(tmp_path, autojump_clock):
         assert 15 < (await scraper.metrics())["event_loop_delay_seconds_sum"] <= 20
 
 
-async def test_many_scrapers_share_the_work(tmp_path):
+async def test_many_scrapers_share_the_work(autojump_clock, tmp_path):
     async def scrape():
         times.append((await scraper.metrics())["process_cpu_seconds_total"])
 
@@ -138,7 +138,7 @@ async def test_many_scrapers_share_the_work(tmp_path):
     assert len(set(times)) in {1, 2}
 
 
-async def test_other_requests(tmp_path):
+async def test_other_requests(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (_, scraper):
         assert await scraper.get("/readyz", "HEAD") == (200, "")
         assert (await scraper.get("/"))[0] == 404

@@ -30,6 +30,7 @@ class Restored:
 
     last_applied = 0
     context = b""
+    wants_flush = False
 
     def __init__(self) -> None:
         self.applied: list[int] = []

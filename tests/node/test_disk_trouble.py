@@ -178,6 +178,7 @@ async def test_a_state_that_somebody_has_locked_is_waited_for(
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await leader.put("a", "1")
+        await until(lambda: not leader.store.wants_flush)
         other = sqlite3.connect(leader.directory / "state" / "kv.db", isolation_level=None)
         other.execute("BEGIN IMMEDIATE")
         async with trio.open_nursery() as nursery:

@@ -213,6 +213,7 @@ async def test_a_snapshot_taken_here_is_overtaken_by_the_leaders(
 
 
 @pytest.mark.parametrize("newer", [1, 2])
+@pytest.mark.long
 async def test_newer_snapshots_come_while_one_is_being_installed(
     autojump_clock: MockClock, tmp_path: Path, newer: int
 ) -> None:

@@ -108,3 +108,22 @@ async def test_a_transaction_through_any_node_returns_what_it_has_read(
             assert [item.value for item in old.items] == ([b"%d" % (number - 1)] if number else [])
             assert put == Done()
             assert [item.value for item in new.items] == [b"%d" % number]
+
+
+async def test_steps_have_pauses_unless_trimming_is_far_behind(
+    autojump_clock, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(trimming, "STEP_EVENTS", 1)
+    async with running(tmp_path, 1, history_bytes=MUCH) as cluster:
+        leader = await cluster.leader()
+        sizes = {}
+        for _ in range(600):  # in no time
+            await leader.put("key", "v" * 1000)
+        leader.node.applier.on_applied.append(
+            lambda *_: sizes.update({trio.current_time(): kept(leader) / (4 * MUCH)})
+        )
+        await trio.sleep(5)
+    times = list(sizes)
+    assert 1.2 < sizes[times[0]] < 1.25, "so far it goes without a pause"
+    assert sizes[times[-1]] == pytest.approx(1, abs=0.02)
+    assert times[-1] - times[-2] == pytest.approx(trimming.STEP_INTERVAL, rel=0.1)

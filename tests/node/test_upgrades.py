@@ -96,6 +96,7 @@ async def refuses(host: Host) -> None:
         await rename(host)
 
 
+@pytest.mark.long
 async def test_a_new_command_waits_until_all_members_are_upgraded(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

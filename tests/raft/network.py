@@ -54,7 +54,7 @@ class Network:
         configuration = (
             members if isinstance(members, Configuration) else Configuration(tuple(members))
         )
-        self.settings = settings or Settings(snapshot_chunk_bytes=100)
+        self.settings = settings or Settings(snapshot_chunk_bytes=100, batch_pause=None)
         self.seed = seed
         self.now = 0.0
         self.wire: list[Packet] = []

@@ -59,7 +59,7 @@ class Story:
     def __init__(self) -> None:
         self.members = Configuration(())
         self.logs: dict[str, list[int]] = {}
-        self.settings = Settings(snapshot_chunk_bytes=200, commit_notice_pause=None)
+        self.settings = Settings(snapshot_chunk_bytes=200, batch_pause=None)
         self.started: Network | None = None
         self.out: list[str] = []
 

@@ -193,7 +193,9 @@ def test_entries_read_too_late_are_not_sent() -> None:
 
 def test_entries_read_for_an_earlier_leadership_are_not_sent() -> None:
     """They were truncated meanwhile. A leader sends only what is in its log now."""
-    network = Network(FIVE, settings=Settings(max_append_bytes=50), logs={"n1": [1] * 6})
+    network = Network(
+        FIVE, settings=Settings(max_append_bytes=50, batch_pause=None), logs={"n1": [1] * 6}
+    )
     network.crash("n1")
     network.start("n1", tail_bytes=0)
     node = network["n1"]

@@ -90,7 +90,7 @@ def test_any_two_logs_become_the_same_after_few_messages(
     other = prefix + [2 * t + 1 for t in follower if not prefix or t >= prefix[-1]]
     network = Network(
         THREE,
-        settings=Settings(max_append_bytes=max_bytes),
+        settings=Settings(max_append_bytes=max_bytes, batch_pause=None),
         logs={"n1": mine, "n2": mine, "n3": other},
         terms=dict.fromkeys(THREE, 30),
     )

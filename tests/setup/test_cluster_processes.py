@@ -55,6 +55,7 @@ def kv(directory: Path, node: str, *arguments: str) -> str:
         assert time.monotonic() < deadline, done.stderr
 
 
+@pytest.mark.long
 def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
     """pitfall 1"""
     with running(tmp_path) as process:

@@ -149,7 +149,10 @@ class Machine:
     # ---- what a state in a file needs
 
     began_at = 1
-    wants_checkpoint = False
+    wants_flush = False
+
+    def wants_checkpoint(self, phase):
+        return False
 
     def checkpoint(self, alone: bool) -> None:
         """`lose_power` needs none."""

@@ -92,6 +92,7 @@ def every() -> list[Mutation]:
         mutants_log,  # noqa: F401
         mutants_members,  # noqa: F401
         mutants_node,  # noqa: F401
+        mutants_pacing,  # noqa: F401
         mutants_storage,  # noqa: F401
         mutants_store,  # noqa: F401
     )

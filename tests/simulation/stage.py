@@ -54,16 +54,14 @@ PLAN = Plan(
     batch_bytes=1 << 18,
     most_calls=64,
 )
-SETTINGS: dict[Story, Settings] = {}
-"""Of the stories that need other timeouts."""
+PLANS: dict[Story, Plan] = {}
+"""Of the stories that need other timeouts or delays."""
 
 
 def play(story: Story, seed: int = 0) -> World:
     """Return a world whose `run` plays the story. The seed chooses the leader and the delays."""
-    settings = SETTINGS.get(story, PLAN.settings)
-    world = World(
-        msgspec.structs.replace(PLAN, seed=seed, tls=getattr(story, "tls", ""), settings=settings)
-    )
+    plan = PLANS.get(story, PLAN)
+    world = World(msgspec.structs.replace(plan, seed=seed, tls=getattr(story, "tls", "")))
     world.script = partial(story, Stage(world))
     return world
 

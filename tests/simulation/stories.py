@@ -10,6 +10,7 @@ import math
 from contextlib import suppress
 from functools import partial
 
+import msgspec
 import trio
 
 from raftd.errors import CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
@@ -19,7 +20,7 @@ from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Put, decode_result, encode
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.simulation.process import Process
-from tests.simulation.stage import SETTINGS, TIMEOUT, Stage, Story
+from tests.simulation.stage import PLAN, PLANS, TIMEOUT, Stage, Story
 from tests.simulation.violation import Violation
 
 ALL: dict[str, Story] = {}
@@ -189,7 +190,8 @@ async def waiter_without_a_key(stage: Stage) -> None:
 
 
 def lan_story(function: Story) -> Story:
-    SETTINGS[function] = Settings(election_timeout=(0.2, 0.4), heartbeat_interval=0.05)
+    settings = Settings(election_timeout=(0.2, 0.4), heartbeat_interval=0.05)
+    PLANS[function] = msgspec.structs.replace(PLAN, settings=settings)
     return story(function)
 
 

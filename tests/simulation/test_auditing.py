@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from tests.simulation.plan import plan
 from tests.simulation.world import World
@@ -10,6 +11,7 @@ from tests.simulation.world import World
 SEEDS = range(3000, 3012)
 
 
+@pytest.mark.long
 def test_a_node_with_another_state_is_found_out() -> None:
     """pitfalls 27, 90, 91: by the checks alone. The simulation itself compares nothing here."""
     assert any("differs from the cluster's" in _spoiled(seed) for seed in SEEDS)

@@ -93,10 +93,11 @@ def test_a_snapshot_has_the_results(state: SqliteState, tmp_path: Path) -> None:
 
 
 def test_the_hash_does_not_depend_on_the_batches(state: SqliteState, tmp_path: Path) -> None:
-    writes = write("a", 1, oldest=1), write("a", 2, oldest=2)
+    writes = write("a", 1, oldest=1), write("a", 2, oldest=1)
     apply(state, *writes)
     with closing(SqliteState(tmp_path / "other")) as other:
         for each in writes:
             apply(other, each)
-        assert kept(other, "a") != kept(state, "a")
+        rows = [each._writer.execute("SELECT * FROM answers").fetchall() for each in (state, other)]
+        assert rows[0] != rows[1]
         assert other.hash_later()() == state.hash_later()()

@@ -36,7 +36,7 @@ class Syncs:
 
 def fill_until_due(store: SqliteState) -> None:
     batches = 0
-    while not store.wants_checkpoint:
+    while not store.wants_checkpoint():
         fill(store, 20, size=1000)
         batches += 1
     assert batches > 1
@@ -68,7 +68,7 @@ def test_a_reader_that_needs_the_write_ahead_log_does_not_cause_one_checkpoint_a
     reader.execute("SELECT * FROM position").fetchall()
     fill_until_due(store)
     store.checkpoint(True)
-    assert not store.wants_checkpoint
+    assert not store.wants_checkpoint()
     reader.close()
     store.close()
 

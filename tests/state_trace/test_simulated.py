@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from functools import cache
+from itertools import takewhile
 
 import msgspec
 import pytest
@@ -19,8 +20,7 @@ FAULTS = {
     *("leadership transfer", "clock rate", "standstill", "late votes"),
 }
 """Events that mean the same in raftd and in the specification: see raftd.state_trace."""
-SEEDS = [seed for seed in range(1, 16) if seed != 5]
-"""In run 5, a follower takes entries that begin before its commit index: see raftd.state_trace."""
+SEEDS = range(1, 16)
 EVENTFUL = 2
 """A run with several elections."""
 
@@ -34,9 +34,18 @@ def traced(seed: int) -> list[bytes]:
     short = msgspec.structs.replace(full, rates=rates, duration=4.0, snapshot_log_bytes=1 << 30)
     result = World(short, state_trace=trace).run()
     assert not result.property, result.text
-    return trace.lines
+    return list(takewhile(is_specified, trace.lines))
 
 
+def is_specified(line):
+    """Entries that begin before the receiver's commit index are not: see raftd.state_trace."""
+    if b"ReceiveAppendEntriesRequest" not in line:
+        return True
+    event = msgspec.json.decode(line)["event"]
+    return not event["msg"]["entries"] or event["msg"]["index"] >= event["state"]["commit"]
+
+
+@pytest.mark.long
 def test_the_specification_allows_the_whole_trace() -> None:
     """pitfalls 1, 5, 25, 26 and 35: this specification is independent of raftd."""
     counts: Counter[str] = Counter()

@@ -10,6 +10,7 @@ import random
 from collections.abc import Callable, Sequence
 
 import msgspec
+import pytest
 
 from raftd.raft.log import Entry
 from raftd.raft.state import HardState
@@ -191,6 +192,7 @@ def test_crashes_while_an_own_snapshot_is_adopted() -> None:
     work.save(None, entries(10, 12, 2, 900))
 
 
+@pytest.mark.long
 def test_crashes_while_a_snapshot_from_the_leader_is_installed() -> None:
     """Every crash leaves the old state or the new one (pitfalls 50, 51, 52, 54)."""
     work = Workload(5)

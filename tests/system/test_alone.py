@@ -51,6 +51,7 @@ def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
         )
 
 
+@pytest.mark.long
 def test_a_single_node_needs_an_address_before_another_member_is_added() -> None:
     with alone().start() as cluster:
         node = cluster["node1"]

@@ -125,7 +125,8 @@ def call(node, method, parameters):
     return reply
 
 
-@pytest.mark.parametrize("seed", [None, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [None, 1])
 def test_no_call_ends_the_node(seed):
     dice = random.Random(seed or 0)
     with Cluster(1, log="info").start() as cluster:

@@ -69,7 +69,8 @@ def test_kill_of_the_leader_under_load_loses_nothing() -> None:
     assert_linearizable(recorder.operations())
 
 
-@pytest.mark.parametrize("append_bytes", [64 << 10, pytest.param(1 << 20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("append_bytes", [64 << 10, 1 << 20])
+@pytest.mark.long
 def test_follower_far_behind_catches_up_by_a_snapshot(append_bytes: int) -> None:
     """pitfall 50, 52, 59: the leader no longer has the log that the follower needs. This also works
     after a kill, while clients write, and if the limit for messages is smaller than a chunk.
@@ -114,6 +115,7 @@ def test_reads_resume_after_a_kill_without_any_write() -> None:
             assert read_back(node, ["a"], Recorder()) == {"a": "1"}
 
 
+@pytest.mark.long
 def test_paused_leader_answers_no_stale_read() -> None:
     """pitfall 80, 83: it still thinks that it leads, and must ask the others before it answers."""
     recorder = Recorder()
@@ -218,6 +220,7 @@ def test_staggered_restarts_never_lower_a_term() -> None:
                 assert read_back(node, list(expected), Recorder()) == expected
 
 
+@pytest.mark.long
 def test_calls_without_quorum_end_with_a_clear_error() -> None:
     """pitfall 87: the call fails instead of hanging. Status works, and nothing was changed."""
     with Cluster(3).start() as cluster:
@@ -266,6 +269,7 @@ def test_leader_hands_over_before_it_stops(number: signal.Signals) -> None:
     assert_linearizable(recorder.operations())
 
 
+@pytest.mark.long
 def test_sigterm_ends_followers_candidates_and_single_nodes() -> None:
     """pitfall 58, 97: the status is 0 in every role. The test above covers the leader."""
     with Cluster(3).start() as cluster:

@@ -41,6 +41,8 @@ def test_loss_of_what_was_applied_is_refused() -> None:
         follower = cluster.others(leader)[0]
         cluster.wait_until_writable(leader, "key", "x" * 2000)
         cluster.wait_until_converged()
+        with follower.client() as client:
+            client.items()  # a list flushes the state
         follower.kill()
         segment = _newest_segment(follower)
         data = segment.read_bytes()

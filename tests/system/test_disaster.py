@@ -86,6 +86,7 @@ def next_command(printed: str) -> list[str]:
     return shlex.split(found[1])
 
 
+@pytest.mark.long
 def test_one_survivor_becomes_a_cluster_and_the_dead_stay_out() -> None:
     with Cluster(3).start() as cluster:
         written = filled(cluster)
@@ -131,6 +132,7 @@ def test_a_backup_of_the_last_disk_becomes_a_whole_cluster(tmp_path: Path) -> No
         assert contents(new["node3"]).items() >= written.items()
 
 
+@pytest.mark.long
 def test_a_host_that_was_restored_with_another_first_index_is_refused(tmp_path: Path) -> None:
     """Two people restore hosts at the same time, and both begin without --first-index."""
     file = tmp_path / "backup"
@@ -168,6 +170,7 @@ def problem(asked: Node, about: Node) -> str:
     return next(str(each.get("problem")) for each in members if each["name"] == about.name)
 
 
+@pytest.mark.long
 def test_a_damaged_last_disk_is_repaired_and_then_recovered() -> None:
     """pitfall 70: a log that a repair has shortened never returns as a member."""
     with Cluster(3).start() as cluster:

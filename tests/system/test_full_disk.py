@@ -35,7 +35,8 @@ def small_cluster(kind: str) -> Generator[Cluster, None, None]:
         yield cluster.start()
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", pytest.param("ext4", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
 def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
     """pitfall 66, 67, 37: under load. Nothing acknowledged is lost, and the log has no gap."""
     recorder = Recorder()

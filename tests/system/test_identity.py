@@ -11,6 +11,7 @@ from tests.system.node import Node
 from tests.system.waiting import wait_until
 
 
+@pytest.mark.long
 def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() -> None:
     """pitfall 7, 9: also without traffic. It neither votes nor acknowledges. With its old disk, it
     works again."""
@@ -113,6 +114,7 @@ def test_second_daemon_on_a_data_directory_says_who_has_it() -> None:
         cluster.wait_until_writable(first)
 
 
+@pytest.mark.long
 def test_data_directory_of_another_node_is_refused() -> None:
     """pitfall 8: the directory was copied to the wrong node. Status 65, with both names."""
     with Cluster(3).start() as cluster:

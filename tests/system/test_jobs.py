@@ -20,6 +20,7 @@ def ask(node: Node, job: str) -> subprocess.Popen[bytes]:
 
 
 @pytest.mark.system
+@pytest.mark.long
 def test_of_all_that_ask_at_once_one_runs_the_job() -> None:
     with Cluster(3, **CALM).start() as cluster:
         cluster.wait_for_leader()

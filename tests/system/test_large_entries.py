@@ -1,8 +1,11 @@
 """Nodes with different limits replicate the same entries."""
 
+import pytest
+
 from tests.system.cluster import CALM, Cluster
 
 
+@pytest.mark.long
 def test_an_entry_of_two_mebibytes_reaches_a_node_with_the_lowest_limits():
     with Cluster(2, **CALM) as cluster:
         generous, frugal = cluster

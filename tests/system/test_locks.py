@@ -185,7 +185,8 @@ def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
     assert result(raftctl(hosts[1], "lock", "left", "--", "true"))[0] == 0
 
 
-@pytest.mark.parametrize("how", ["freeze", pytest.param("kill", marks=pytest.mark.long)])
+@pytest.mark.parametrize("how", ["freeze", "kill"])
+@pytest.mark.long
 def test_the_command_has_ended_before_another_host_gets_the_lock(
     hosts: list[Node], tmp_path: Path, how: str
 ) -> None:

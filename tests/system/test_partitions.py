@@ -35,6 +35,7 @@ def partitionable_cluster(**settings: Any) -> Generator[tuple[Cluster, Network],
             yield cluster.start(), network
 
 
+@pytest.mark.long
 def test_leader_alone_neither_reads_nor_writes_and_converges_after_healing() -> None:
     """pitfall 18, 48, 80: the majority continues. The old leader must ask others, and cannot."""
     recorder = Recorder()
@@ -129,6 +130,7 @@ def test_cut_between_two_followers_disturbs_nobody() -> None:
         cluster.wait_until_converged()
 
 
+@pytest.mark.long
 def test_a_write_is_answered_although_its_node_catches_up_by_a_snapshot() -> None:
     """The entry waits in the sockets of paused followers, and then their leader is cut off."""
     limits = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pynng
+import pytest
 
 from raftd.config.credentials import Credentials
 from tests.certificates import make, needs_openssl, of
@@ -28,6 +29,7 @@ def gets_in(node: Node, credentials: Credentials) -> bool:
         return True
 
 
+@pytest.mark.long
 def test_nobody_gets_in_with_the_certificate_of_a_removed_member() -> None:
     with Cluster(3, addresses=encrypted(), **CALM) as cluster:
         place = issue(cluster)

@@ -32,6 +32,7 @@ def program(node: Node) -> subprocess.Popen[bytes]:
     )
 
 
+@pytest.mark.long
 def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -> None:
     with Cluster(3, **CALM) as cluster:
         leader = cluster.start().wait_for_leader()

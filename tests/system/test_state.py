@@ -53,6 +53,7 @@ def problem(node: Node) -> str:
     return (own[0].get("problem") or "") if own else ""
 
 
+@pytest.mark.long
 def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
     """pitfall 91"""
     with Cluster(3, check_interval_ms=200, **CALM).start() as cluster:
@@ -87,6 +88,7 @@ def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
             assert client.get("key3")
 
 
+@pytest.mark.long
 def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path) -> None:
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
@@ -112,6 +114,7 @@ def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path
         assert "no state after" in raftctl(leader, "state", "--at", index + 999, status=5)
 
 
+@pytest.mark.long
 def test_a_node_that_is_far_behind_comes_back() -> None:
     """pitfall 55, 56"""
     limits = {"segment_bytes": 1 << 20, "snapshot_log_bytes": 2 << 20, "log_tail_bytes": 0}
@@ -129,6 +132,7 @@ def test_a_node_that_is_far_behind_comes_back() -> None:
         assert "snapshot" in behind.log_of_this_life
 
 
+@pytest.mark.long
 def test_a_node_stops_while_it_makes_a_snapshot() -> None:
     """pitfall 58, 60: the node ends in time, and its next start removes the incomplete snapshot."""
     with Cluster(1).start() as cluster:

@@ -85,6 +85,7 @@ def test_a_node_whose_certificate_is_not_usable_says_so_and_ends() -> None:
         assert not node.data.exists(), "before anything else is done"
 
 
+@pytest.mark.long
 def test_renewed_certificates_need_no_restart() -> None:
     """Unusable ones are refused, and the node keeps the old ones."""
     with Cluster(3, addresses=encrypted(), **CALM) as cluster:

@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -151,6 +152,7 @@ def test_any_json_as_a_call(value: Any) -> None:
 
 @settings(max_examples=50, deadline=None)
 @given(st.sampled_from(sorted(METHODS)), st.data())
+@pytest.mark.long
 def test_any_json_as_parameters(method: str, data: st.DataObject) -> None:
     names = st.sampled_from(METHODS[method] or ["x"]) | st.text()
     parameters = data.draw(st.dictionaries(names, values, max_size=4) | values)

@@ -1,14 +1,17 @@
 """The leader's part in the history of keys: it proposes to forget what is too old, or too much.
 
-The command is in the log, so all nodes forget the same. Each one forgets little, so that nothing
-else has to wait for long.
+The command is in the log, so all nodes forget the same. Each one forgets little, and pauses between
+them leave time for clients. The pauses shrink if the history grows faster than it is trimmed.
 """
 
 from __future__ import annotations
 
+import math
 import os
 from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 
 import trio
 
@@ -24,6 +27,12 @@ LOOK_INTERVAL = 1.0
 """Seconds between two looks at how much history there is."""
 STEP_EVENTS = 500
 """How many events one command forgets, about."""
+STEP_INTERVAL = 0.025
+"""Seconds from one command to the next, unless trimming is behind."""
+SLACK = 0.25
+"""By this fraction the history may exceed its largest size before commands follow without a pause.
+Beyond that, each takes several steps."""
+_MOST_STEPS = 8
 RECENT_MS = 300_000
 RECENT_FACTOR = 4
 """Recent history may have so many times the allowed size. Otherwise a burst of large writes would
@@ -63,14 +72,19 @@ class Trimming:
                 self._bytes, self._seen = 0, -1
 
     async def _look(self) -> None:
-        if self._machine.last_applied != self._seen:
-            seen = self._machine.last_applied
-            await self._measure()
-            self._seen = seen
-        while (revision := self._due()) is not None:
-            command = encode(Trim(revision))
-            await self._writes.propose(command, uid=os.geteuid(), timeout=_TIMEOUT)
-            self._bytes -= self._extents.popleft().bytes
+        next_look = -math.inf
+        while self._state.role is Role.LEADER:
+            began, applied = trio.current_time(), self._machine.last_applied
+            if began >= next_look and applied != self._seen:
+                await self._measure()
+                self._seen, next_look = applied, trio.current_time() + LOOK_INTERVAL
+            behind = max(0.0, self._bytes / (RECENT_FACTOR * self._most_bytes or 1) - 1) / SLACK
+            due = [*islice(self._due(), min(_MOST_STEPS, 1 + int(behind)))]
+            if not due:
+                return
+            await self._writes.propose(encode(Trim(due[-1])), uid=os.geteuid(), timeout=_TIMEOUT)
+            self._bytes -= sum(self._extents.popleft().bytes for _ in due)
+            await trio.sleep(max(0.0, began + STEP_INTERVAL * (1 - behind) - trio.current_time()))
 
     async def _measure(self) -> None:
         """Look at what is new. The last part may have grown."""
@@ -86,13 +100,14 @@ class Trimming:
             self._extents.append(extent)
             self._bytes += extent.bytes
 
-    def _due(self) -> int | None:
-        """The revision up to which the history has to be trimmed next, if it has to."""
-        if not self._extents:
-            return None
-        oldest = self._extents[0]
-        age_ms = self._wall_clock() * 1000 - oldest.time_ms
-        is_old = age_ms > self._longest_ms
-        factor = RECENT_FACTOR if abs(age_ms) < RECENT_MS else 1
-        is_much = self._bytes > factor * self._most_bytes and len(self._extents) > 1
-        return oldest.last if is_old or is_much else None
+    def _due(self) -> Iterator[int]:
+        """The revisions up to which the history has to be trimmed, step by step."""
+        left = self._bytes
+        for extent in self._extents:
+            age_ms = self._wall_clock() * 1000 - extent.time_ms
+            factor = RECENT_FACTOR if abs(age_ms) < RECENT_MS else 1
+            is_much = left > factor * self._most_bytes and extent is not self._extents[-1]
+            if not (is_much or age_ms > self._longest_ms):
+                return
+            yield extent.last
+            left -= extent.bytes

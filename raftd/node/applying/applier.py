@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from errno import EIO
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import trio
 
@@ -31,10 +33,13 @@ from raftd.wire import record
 
 log = logging.getLogger("raftd.node")
 
+T = TypeVar("T")
 _FEATURES = EntryType.FEATURES
 BATCH_BYTES = 256 << 10
 MAX_IN_PLACE = 256
 """Entries that are applied in the event loop: a millisecond or two."""
+FLUSH_INTERVAL = 0.1
+"""The least seconds between two flushes of the state, unless a reader needs one."""
 RETRY_INTERVAL = 1.0
 """Seconds between two attempts while the disk is full."""
 
@@ -66,6 +71,7 @@ class Applier:
         """Called when a snapshot has replaced entries that were not applied here."""
         self._readers: list[tuple[int, int, Promise[None]]] = []
         self._reader_count = 0
+        self._flushes = False
 
     def advance(self, commit_index: int) -> None:
         """Entries up to this index are committed, and saved here: apply them."""
@@ -174,7 +180,7 @@ class Applier:
                 return  # meanwhile a snapshot has replaced this part of the log
             raise
         try:
-            results = await self._apply(entries)
+            results = await self._insist(partial(self._step, entries))
         except Diverged as error:
             self._health.distrust_state(f"{error}; `raftctl reseed` replaces it by the leader's")
             return
@@ -199,12 +205,12 @@ class Applier:
         self._from_disk = await self._in_thread(read, first, self._target, BATCH_BYTES)
         return self._from_disk
 
-    async def _apply(self, entries: list[Entry]) -> list[bytes]:
-        """The results of the first entries, as many as go in one step. Waits while the disk is full
-        or another process has locked the state; any other failure is final."""
+    async def _insist(self, write: Callable[[], Awaitable[T]]) -> T:
+        """Repeat `write` while the disk is full or another process has locked the state. Any other
+        failure is final."""
         while True:
             try:
-                results = await self._step(entries)
+                results = await write()
             except features.NotSupported as error:
                 raise DirectoryMismatch(self._core.disk.path, str(error)) from error
             except DiskFull as error:
@@ -237,6 +243,21 @@ class Applier:
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
         return apply_entries(self._machine, [entry])
 
+    # ---- flushes
+
+    async def _flush_regularly(self) -> None:
+        while self._machine.wants_flush:
+            async with self._core.machine_lock:
+                await self._insist(self._flush)
+            await trio.sleep(FLUSH_INTERVAL)
+        self._flushes = False
+
+    async def _flush(self) -> None:
+        if self._is_quick:
+            self._machine.flush()
+        else:
+            await self._in_thread(self._machine.flush)
+
     # ---- answers
 
     def _applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
@@ -248,6 +269,9 @@ class Applier:
             call(entries, results)
         if self._readers:
             self._answer_readers()
+        if not self._flushes and self._machine.wants_flush:
+            self._flushes = True
+            self._core.scheduler.in_task(self._flush_regularly)
 
     def _answer_readers(self) -> None:
         while self._readers and self._readers[0][0] <= self.applied_index:

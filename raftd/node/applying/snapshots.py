@@ -70,13 +70,14 @@ class Snapshots:
     # ---- taken here
 
     async def run(self) -> None:
-        """Take snapshots as the log grows."""
+        """Take snapshots as the log grows. The first one sets this node's turn."""
         while True:
             await self._core.progressed.park()
             await trio.sleep(LOOK_INTERVAL)
             grown = self._disk.used_bytes - self._kept_bytes
             patience = _PATIENCE if self._is_sending() else 1
-            if grown > self._log_bytes * patience or self._disk.is_short:
+            early = 0.0 if self._kept_bytes else self._core.phase
+            if grown > self._log_bytes * (patience - early) or self._disk.is_short:
                 try:
                     await self.take()
                 except SnapshotFailed as error:

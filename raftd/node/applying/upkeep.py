@@ -48,7 +48,7 @@ class Upkeep:
         while True:
             await self._core.progressed.park()
             await trio.sleep(LOOK_INTERVAL)
-            if self._machine.wants_checkpoint and not await self._try(
+            if self._machine.wants_checkpoint(self._core.phase) and not await self._try(
                 "no checkpoint of the state was taken", self._take_checkpoint
             ):
                 await trio.sleep(RETRY_INTERVAL)

@@ -56,7 +56,7 @@ class Answers:
             case ForwardRequest():
                 promise = self._forwarding.handle(sender, message)
             case ReadIndexRequest():
-                promise = self._reads.handle_read_index(message)
+                promise = self._reads.handle_read_index(message, sender)
             case KeepAliveRequest():
                 promise = self._leases.handle_keep_alive(message)
             case AgeRequest():

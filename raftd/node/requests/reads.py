@@ -7,6 +7,7 @@ answers are made a few at a time, and only when the client has room for them.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
@@ -17,8 +18,9 @@ from raftd.errors import Busy, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import NO_LEADER, at_leader
+from raftd.node.requests.asking import NO_LEADER, ask, at_leader
 from raftd.node.requests.lanes import NODE, THREADS, Floor, Lane, Reader
+from raftd.raft.pacing import HURRY
 from raftd.raft.raft import NotLeader
 from raftd.raft.update import ReadReady
 from raftd.scheduler.promise import Promise
@@ -78,6 +80,7 @@ class Reads:
         self._slow: dict[Lane, Turns[_Read]] = {lane: Turns() for lane in Lane}
         """Reads that need a thread."""
         self._threads = dict.fromkeys(Lane, 0)
+        self._hurried_until = -math.inf
         self._tickets: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
 
     def read(
@@ -111,6 +114,8 @@ class Reads:
         read.index, read.recipient = floor.revision, floor.recipient
         is_first = floor.revision not in self._behind
         self._behind.setdefault(floor.revision, {})[read] = floor.until
+        if floor.revision > self._applier.applied_index:
+            self.hurry()
         if is_first:
             applied = self._applier.when_applied(floor.revision)
             applied.when_done(lambda _: self._answer([*self._behind.pop(floor.revision)]))
@@ -164,6 +169,14 @@ class Reads:
             self._round_timeout,
         ).when_done(partial(self._has_index, batch))
 
+    def hurry(self) -> None:
+        """A leader sends at once to a follower that has asked for a read index lately."""
+        now, leader = self._scheduler.now, self._state.leader
+        if now >= self._hurried_until and leader is not None and leader != self._state.name:
+            self._hurried_until = now + HURRY / 2
+            request = ReadIndexRequest(int(self._round_timeout * 1000))
+            ask(self._peers, leader, request, ReadIndexResponse, self._round_timeout)
+
     def _has_index(self, batch: list[_Read], response: Promise[ReadIndexResponse]) -> None:
         self._is_asking = False
         index = response.result().index if response.error is None else None
@@ -184,11 +197,13 @@ class Reads:
         if self._queue:
             self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self._ask_for_index)
 
-    def handle_read_index(self, request: ReadIndexRequest) -> Promise[ReadIndexResponse]:
+    def handle_read_index(
+        self, request: ReadIndexRequest, sender: str = ""
+    ) -> Promise[ReadIndexResponse]:
         """Return the read index, on the leader. There is none if this node no longer leads, or if
         no majority confirms in time that it does."""
         try:
-            ticket = self._core.raft.read_index()
+            ticket = self._core.raft.read_index(sender)
         except NotLeader:
             return Promise.done(_NO_INDEX)
         response: Promise[ReadIndexResponse] = Promise()

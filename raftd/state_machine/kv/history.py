@@ -23,6 +23,7 @@ from raftd.state_machine.kv.queries import (
     History,
     Item,
     Keys,
+    Latest,
     Span,
     Touched,
     Trimmed,
@@ -34,6 +35,7 @@ MAX_FOLLOWED = 10_000
 """Events that one answer about new changes looks at."""
 MAX_FOLLOWED_BYTES = 32 << 10
 """Such an answer waits in memory until the client has taken it, and there may be many clients."""
+MAX_LATEST = 16
 EVENT_BYTES = 64
 """What an event takes besides key and value, about."""
 FIRST_STEPS = 256
@@ -47,6 +49,18 @@ SELECT new.id, new.key, new.value, new.created, new.version, new.lease, new.uid,
   new.time_ms, old.id, old.value, old.created, old.version, old.lease
 FROM events AS new LEFT JOIN events AS old ON old.id = new.previous
 """
+_LATEST_SIZE = """
+SELECT count(*), total(size) FROM (
+  SELECT length(new.key) + ifnull(length(new.value), 0) + ifnull(length(old.value), 0) AS size
+  FROM events AS new LEFT JOIN events AS old ON old.id = new.previous WHERE new.id > ? LIMIT ?
+)"""
+_SIZES = (
+    "SELECT id, length(key) + ifnull(length(value), 0) AS size, time_ms FROM events WHERE id > ?"
+    " ORDER BY id"
+)
+_SUMMARY = f"""
+SELECT count(*), sum(size) + count(*) * {EVENT_BYTES}, max(id), min(time_ms), max(time_ms)
+FROM ({_SIZES} LIMIT ?)"""  # noqa: S608
 _HEADS = "SELECT event FROM items WHERE {0} UNION ALL SELECT event FROM deletions WHERE {0}"
 # ORDER BY makes the recursion take the newest of all chains next.
 _CHAINS = f"""
@@ -136,6 +150,17 @@ def _later(cursor: sqlite3.Cursor, wanted: Following, last: int) -> Iterator[Eve
     return map(_event, cursor.execute(f"{_EVENTS} AS new {which}", arguments))
 
 
+def latest(cursor: sqlite3.Cursor, wanted: Latest, applied_index: int) -> Followed | Trimmed:
+    first, after = trimmed(cursor), last_event_id(wanted.after)
+    if wanted.after < first:
+        return Trimmed(first)
+    count, size = cursor.execute(_LATEST_SIZE, (after, MAX_LATEST + 1)).fetchone()
+    if count > MAX_LATEST or size > MAX_FOLLOWED_BYTES / 2:
+        return Followed((), wanted.after)
+    rows = cursor.execute(f"{_WITH_PREVIOUS} WHERE new.id > ? ORDER BY new.id", (after,))
+    return Followed(tuple(map(_with_previous, rows)), applied_index, True)
+
+
 def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
     first = trimmed(cursor)
     if wanted.after < first:
@@ -155,13 +180,14 @@ def _reach(cursor: sqlite3.Cursor, after: int, applied_index: int) -> int:
 
 def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
     last = max(trimmed(cursor), wanted.after)
-    count = size = first_ms = last_ms = 0
-    events = cursor.execute(
-        "SELECT id, length(key) + ifnull(length(value), 0), time_ms FROM events WHERE id > ?"
-        " ORDER BY id",
-        (last_event_id(last),),
-    )
-    for event, event_size, time_ms in events:
+    after = last_event_id(last)
+    # Each row that Python sees takes the GIL from the event loop, so SQLite adds up what it can.
+    count, size, end, first_ms, last_ms = cursor.execute(_SUMMARY, (after, wanted.count)).fetchone()
+    if count and size < wanted.bytes and last_ms - first_ms <= wanted.milliseconds:
+        after, last = end, revision_of(end)
+    else:
+        count = size = first_ms = last_ms = 0
+    for event, event_size, time_ms in cursor.execute(_SIZES, (after,)):
         first_ms = first_ms or time_ms
         is_long = time_ms - first_ms > wanted.milliseconds
         is_enough = count >= wanted.count or size >= wanted.bytes or is_long

@@ -78,6 +78,13 @@ class Touched(msgspec.Struct, frozen=True, array_like=True, tag=12):
     after: int
 
 
+class Latest(msgspec.Struct, frozen=True, array_like=True, tag=30):
+    """All changes after revision `after`, with previous values, if they are few and small. If not,
+    the answer ends at `after`. So the event loop can wait for it."""
+
+    after: int
+
+
 class Leases(msgspec.Struct, frozen=True, array_like=True, tag=18):
     """The leases with these ids, or all."""
 
@@ -118,7 +125,19 @@ class Leased(msgspec.Struct, frozen=True, array_like=True, tag=29):
 
 OfIntervals = Select | Transaction | Recall
 OfLeases = Leases | Leased | Locks | Queue
-Query = Get | Range | Past | History | Span | Following | Touched | OfLeases | Vet | OfIntervals
+Query = (
+    Get
+    | Range
+    | Past
+    | History
+    | Span
+    | Following
+    | Touched
+    | Latest
+    | OfLeases
+    | Vet
+    | OfIntervals
+)
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):

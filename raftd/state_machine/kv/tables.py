@@ -57,6 +57,7 @@ from raftd.state_machine.kv.queries import (
     Answer,
     Following,
     History,
+    Latest,
     Leased,
     Leases,
     Locks,
@@ -74,7 +75,7 @@ from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_
 from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
-_GET = encode(Get(b""))[1:2]
+_QUICK = encode(Get(b""))[1:2], encode(Latest(0))[1:2]
 _QUICK_PAST = encode(Past(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
@@ -112,12 +113,12 @@ class KeyValueTables:
 
     def is_quick(self, query: bytes) -> bool:
         """In msgpack, a query begins with the byte of an array, and then its tag."""
-        return query[1:2] == _GET or query[1:3] in _QUICK_PAST
+        return query[1:2] in _QUICK or query[1:3] in _QUICK_PAST
 
     def describe(self, body: bytes) -> str:
         return describe.describe(body)
 
-    def _answer(self, cursor: sqlite3.Cursor, wanted: Query, applied_index: int) -> Answer:  # noqa: C901
+    def _answer(self, cursor: sqlite3.Cursor, wanted: Query, applied_index: int) -> Answer:  # noqa: C901, PLR0912
         answer: Answer
         match wanted:
             case Get():
@@ -132,6 +133,8 @@ class KeyValueTables:
                 answer = history.history(cursor, wanted)
             case Following():
                 answer = history.following(cursor, wanted, applied_index)
+            case Latest():
+                answer = history.latest(cursor, wanted, applied_index)
             case Touched():
                 answer = history.touched(cursor, wanted, applied_index)
             case Span():

@@ -21,7 +21,7 @@ def store(tmp_path):
 def steps(store, function, *arguments):
     counted = []
     store._writer.set_progress_handler(lambda: counted.append(1), 100)
-    function(store._cursor, *arguments)
+    function(store._writer.cursor(), *arguments)
     store._writer.set_progress_handler(None, 0)
     return len(counted)
 
@@ -36,11 +36,11 @@ def test_every_page_is_a_part_of_all_events(store, monkeypatch, first_steps):
         changes = (Delete(key) if dice.random() < 0.1 else Put(key, b"") for key in chosen)
         run(store, Txn((), tuple(changes)))
     run(store, Trim(80))
-    rows = store._cursor.execute("SELECT id >> 16, key FROM events ORDER BY id DESC").fetchall()
+    rows = store._writer.execute("SELECT id >> 16, key FROM events ORDER BY id DESC").fetchall()
     for _ in range(300):
         key, prefix, before = dice.choice(keys), dice.random() < 0.5, dice.randint(1, 450)
         limit = dice.choice((1, 7, 1000))
-        page = history.history(store._cursor, History(key, prefix, before, limit))
+        page = history.history(store._writer.cursor(), History(key, prefix, before, limit))
         all_ = [r for r in rows if r[0] < before and (r[1][: len(key)] if prefix else r[1]) == key]
         expected = [row for row in all_ if row[0] >= all_[:limit][-1][0]]
         assert [(event.revision, event.key) for event in page.events] == expected

@@ -126,9 +126,9 @@ def test_a_small_command_copies_little_and_checkpoints_count_it(tmp_path, monkey
     with closing(SqliteState(tmp_path)) as store:
         run(store, Put(b"k", bytes(1 << 20)))
         keep = Assign(b"k", b"", keep_value=True)
-        assert not store.wants_checkpoint
+        assert not store.wants_checkpoint()
         assert do(store, keep, keep).succeeded
-        assert store.wants_checkpoint
+        assert store.wants_checkpoint()
         assert do(store, *[keep] * 17) == Code.READS_TOO_MUCH
         compare = (Condition(b"k", b"", "value", ">", b""),) * 17
         assert change(store, Transaction(compare, ())) == Code.READS_TOO_MUCH

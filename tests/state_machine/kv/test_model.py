@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -226,4 +227,4 @@ def _without_reason(
 
 
 AgainstModel.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestAgainstModel = AgainstModel.TestCase
+TestAgainstModel = pytest.mark.long(AgainstModel.TestCase)

@@ -1,0 +1,59 @@
+"""Which followers a leader sends to at once: `may_send_entries` and `may_send`.
+
+A commit or a read needs only a majority. So a busy leader prefers the followers whose answers have
+made the last one, and sends to the others once in each `batch_pause`. If one of those then answers
+first, it becomes preferred. So a follower that freezes costs one pause, and a quiet leader sends
+everything to all at once. This only delays messages, as any network may: no safety depends on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftd.raft import quorum
+from raftd.raft.progress import REPLICATE, Progress
+from raftd.raft.state import State
+
+MAX_HELD_ENTRIES = 256
+MAX_HELD_BYTES = 256 << 10
+HURRY = 1.0
+"""Seconds for which a follower whose clients wait gets entries and commits at once."""
+
+
+def prefer(
+    state: State, before: tuple[str, ...], has_answered: Callable[[Progress], bool]
+) -> tuple[str, ...]:
+    """A majority has answered. Returns the followers that are preferred from now on."""
+    voters, progress = state.configuration.voters, state.progress
+    peers = dict.fromkeys(before + voters)
+    found = [p for p in peers if p in progress and p in voters and has_answered(progress[p])]
+    return tuple(found[: quorum.size(voters) - (state.name in voters)])
+
+
+def may_send_entries(state: State, now: float, peer: str, progress: Progress) -> bool:
+    if peer in state.pacing.for_entries or now < progress.hurried_until:
+        return True
+    log, sent = state.log, progress.next_index - 1
+    return (
+        progress.mode is not REPLICATE
+        or log.last_index - sent >= MAX_HELD_ENTRIES
+        or progress.next_index < log.tail_first_index
+        or log.bytes_above(sent) >= min(MAX_HELD_BYTES, state.settings.tail_bytes)
+        or may_send(state, now, state.pacing.for_entries, progress.entries_sent)
+    )
+
+
+def may_send(state: State, now: float, preferred: tuple[str, ...], last: float) -> bool:
+    """Is a follower that is not `preferred` due again? If not, the leader wakes up when it is."""
+    due = last + (state.settings.batch_pause or 0.0)
+    if now >= due or not preferred or _is_changing(state):
+        return True
+    state.pacing.deadline = min(state.pacing.deadline, due)
+    return False
+
+
+def _is_changing(state: State) -> bool:
+    """Leadership or members. A leader that stops also transfers its leadership."""
+    index, members = state.configurations[-1]
+    is_settled = index <= state.commit_index and not (members.is_joint or members.promotions)
+    return state.transfer is not None or not is_settled
