@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import logging
 import os
@@ -20,6 +21,7 @@ RESERVED_FILES = 1024
 GC_THRESHOLDS = (10_000, 5, 100)
 """The last number makes it rare that all objects are searched. With 10,000 sessions this takes half
 a second of processor time, in which the node does nothing else."""
+_M_ARENA_MAX = -8
 
 
 class WrongUser(Exception):
@@ -54,6 +56,8 @@ def settle_memory() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+    # glibc would keep free memory for each thread, although only one of them runs Python at a time.
+    ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
 def within_files(config: Config) -> Config:

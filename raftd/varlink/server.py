@@ -37,8 +37,9 @@ _RETRY_SECONDS = 0.1
 _TRIM_SECONDS = 10.0
 _WARNING_SECONDS = 60.0
 _ACCEPTED_AT_ONCE = 64
-_BEGUN_AT_ONCE = 4
-"""Starting a connection takes much longer than accepting it, and all other work waits."""
+_BEGUN_AT_ONCE = 32
+"""Starting a connection takes much longer than accepting it, and all other work waits. With far
+fewer, hundreds of new clients of a busy node would wait for seconds."""
 
 
 def owner_of(connection: socket.socket) -> Owner:

@@ -91,7 +91,7 @@ def _options() -> tuple[Plan, Results | None]:
         seconds=options.seconds or (0.7 if options.quick else 2.0),
         entries=options.entries,
         limit=options.limit,
-        history_bytes=4 << 20 if options.quick else Plan().history_bytes,
+        history_bytes=2 << 20 if options.quick else Plan().history_bytes,
         with_etcd=not options.without_etcd,
         source=options.source,
         against=options.against,

@@ -49,7 +49,8 @@ class Plan(msgspec.Struct, frozen=True):
     seconds: float = 2.0
     entries: int = 100_000
     limit: float = 1200.0
-    history_bytes: int = 64 << 20
+    history_bytes: int = 16 << 20
+    """Recent changes may take four times as much, so the history has the default's 64 MiB."""
     with_etcd: bool = True
     source: Path | None = None
     against: Path | None = None

@@ -46,7 +46,9 @@ def up_to_date_check_ignored(patches: Patches) -> None:
     patches.set(request_vote, "_is_up_to_date", lambda state, request: True)
 
 
-@mutation("the longer log wins, whatever its last term (5.4.1)", "old leader")
+@mutation(
+    "the longer log wins, whatever its last term (5.4.1)", story=stories.longer_log_of_an_older_term
+)
 def only_length_is_up_to_date(patches: Patches) -> None:
     patches.set(
         request_vote,

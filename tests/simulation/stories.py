@@ -46,6 +46,20 @@ async def transfer_to_nobody(stage):
     await trio.sleep(5)
 
 
+@story
+async def longer_log_of_an_older_term(stage):
+    """An old leader with uncommitted entries comes back when its successor fails."""
+    old = await stage.leader()
+    await trio.sleep(1)
+    stage.cut_off(old)
+    for _ in range(10):
+        _write(old, encode(Put(b"uncommitted", b"")))
+    new = await stage.leader(after=old)
+    await _write(new, _ONCE)
+    stage.cut_off(new)
+    await trio.sleep(10)
+
+
 # ---- leases
 
 
