@@ -138,6 +138,7 @@ def test_faults_of_the_leader_demote_nobody_and_a_dead_primary_is_replaced():
             used = site.cluster[names[wait_until(primary.store_address, "Patroni is connected")]]
             leader = used if number % 2 else site.cluster.others(used)[0]
             if site.cluster.wait_for_leader() is not leader:
+                site.cluster.wait_until_writable(leader)  # it may just have been cut off
                 moving.raftctl(leader, "leader", "transfer", leader.name)
             print(f"fault {number}: {kind}, {leader.name}; the primary uses {used.name}")
             with site.fault(kind, leader):

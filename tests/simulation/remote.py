@@ -40,7 +40,7 @@ class Remote:
     def __init__(self, watches):
         self._watches = watches
         self._intervals = {}
-        self._applied = 0
+        self.last_applied = 0
         self.model = Model()
         self.outcomes = {}
 
@@ -53,8 +53,8 @@ class Remote:
     def applied(self, entries, results):
         """By some node. Only the first one counts."""
         for entry, result in zip(entries, results, strict=True):
-            if entry.body and entry.index > self._applied:
-                self._applied = entry.index
+            if entry.body and entry.index > self.last_applied:
+                self.last_applied = entry.index
                 self._apply(unwrapped(decode_command(entry.body)), entry.index, result)
 
     def _apply(self, command, index, result):
@@ -104,7 +104,9 @@ class Ranger(Client):
         try:
             found = await call(query, stale=stale, **self._options)
         except Refused as error:
-            possible = (model.read(query, at) for at in range(floor, intervals.revision + 1))
+            # A thread may have applied more than its node knows yet.
+            newest = max(intervals.revision, self._remote.last_applied)
+            possible = (model.read(query, at) for at in range(floor, newest + 1))
             if error.code != Code.UNAVAILABLE and error.code not in possible:
                 raise Violation(RIGHT, f"{query} is refused after {floor}: {error}") from error
             return
