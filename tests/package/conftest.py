@@ -18,6 +18,7 @@ from tests.package.hosts import Hosts
 from tests.package.machine import Machine
 
 _HERE = Path(__file__).parent
+_LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_reboot"}
 NEXT_VERSION = "99.0.0"
 MEMBERS = """
 allow_plaintext = true
@@ -37,6 +38,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             # Each process of tests installs the package once in each system that it tests.
             suite = item.callspec.params["system"] if isinstance(item, pytest.Function) else ""
             item.add_marker(pytest.mark.xdist_group(f"{item.path.stem} {suite}"))
+            if suite != debian.SUITES[0] and item.path.stem in _LONG_ON_LATER_SYSTEMS:
+                item.add_marker(pytest.mark.long)
             if reason is not None:
                 item.add_marker(pytest.mark.skip(reason=reason))
 

@@ -49,6 +49,7 @@ def test_a_single_node_keeps_its_data_over_restarts() -> None:
             assert client.get("a") == "1"
 
 
+@pytest.mark.long
 def test_kill_of_the_leader_under_load_loses_nothing() -> None:
     """pitfall 48, 64, 79, 86: every acknowledged write is kept, and the history is linearizable."""
     recorder = Recorder()

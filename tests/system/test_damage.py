@@ -5,11 +5,15 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.history import Recorder
 from tests.system.cluster import Cluster
 from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.tracing import Trace, require_strace
+
+pytestmark = pytest.mark.long
 
 WRITES = "pwrite64,pwritev,pwritev2,fdatasync"
 

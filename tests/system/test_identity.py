@@ -10,8 +10,9 @@ from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() -> None:
     """pitfall 7, 9: also without traffic. It neither votes nor acknowledges. With its old disk, it
     works again."""
@@ -54,7 +55,6 @@ def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() ->
         assert read_back(wiped, ["a"], Recorder()) == {"a": "1"}
 
 
-@pytest.mark.long
 def test_two_clusters_on_swapped_addresses_refuse_each_other() -> None:
     """pitfall 10, 11: they ignore messages of the other cluster, report why, and mix no data."""
     addresses = {f"node{number}": f"tcp://127.0.0.1:{free_port()}" for number in range(1, 4)}
@@ -114,7 +114,6 @@ def test_second_daemon_on_a_data_directory_says_who_has_it() -> None:
         cluster.wait_until_writable(first)
 
 
-@pytest.mark.long
 def test_data_directory_of_another_node_is_refused() -> None:
     """pitfall 8: the directory was copied to the wrong node. Status 65, with both names."""
     with Cluster(3).start() as cluster:

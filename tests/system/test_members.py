@@ -15,6 +15,8 @@ from tests.system.node import Node
 from tests.system.test_partitions import partitionable_cluster
 from tests.system.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 KEYS = [f"key{number}" for number in range(4)]
 
 
@@ -36,7 +38,6 @@ def _is_removed(node: Node) -> bool:
     return status is not None and status["removed"] and status["role"] == "removed"
 
 
-@pytest.mark.long
 def test_a_name_is_used_again_after_a_wipe_under_load() -> None:
     """pitfalls 7 and 8: the disk of node3 is lost. Its name is used for another member, and the old
     data is refused if it returns."""
@@ -65,7 +66,6 @@ def test_a_name_is_used_again_after_a_wipe_under_load() -> None:
             client.put("a", "b")
 
 
-@pytest.mark.long
 def test_the_leader_is_removed_again_and_again_under_load() -> None:
     """pitfall 47: no entry is lost on its way, and there is always a new leader."""
     recorder = Recorder()
@@ -86,7 +86,6 @@ def test_the_leader_is_removed_again_and_again_under_load() -> None:
         finish(cluster, recorder)
 
 
-@pytest.mark.long
 def test_members_change_while_one_is_cut_off() -> None:
     """pitfalls 18, 44 and 49: node3 is paused while two others are added and it is removed. When it
     continues, it disturbs nobody."""
@@ -113,7 +112,6 @@ def test_members_change_while_one_is_cut_off() -> None:
         cluster.wait_until_converged()
 
 
-@pytest.mark.long
 def test_a_leader_that_is_cut_off_is_removed_by_the_others() -> None:
     """pitfalls 18, 47 and 48: the old leader continues for a moment, but cannot commit anything. It
     is removed meanwhile. When the network works again, it learns that and disturbs nobody."""
@@ -182,7 +180,6 @@ def test_a_change_that_would_lose_the_quorum_is_refused() -> None:
         assert sorted(members(cluster)) == sorted([leader.name, other.name])
 
 
-@pytest.mark.long
 def test_a_member_moves_to_another_address() -> None:
     """All nodes use the new address at once, and also after a restart with their old files."""
     with Cluster(3, **CALM).start() as cluster:
@@ -211,7 +208,6 @@ def _address_of(node: Node, name: str) -> str:
     return str(found[name])
 
 
-@pytest.mark.long
 def test_a_drained_node_does_not_lead_after_a_restart() -> None:
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()

@@ -18,6 +18,8 @@ from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.network import Network, require_namespaces
 from tests.system.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 NAMES = ("node1", "node2", "node3")
 KEYS = [f"key{number}" for number in range(4)]
 PORT = 7001
@@ -35,7 +37,6 @@ def partitionable_cluster(**settings: Any) -> Generator[tuple[Cluster, Network],
             yield cluster.start(), network
 
 
-@pytest.mark.long
 def test_leader_alone_neither_reads_nor_writes_and_converges_after_healing() -> None:
     """pitfall 18, 48, 80: the majority continues. The old leader must ask others, and cannot."""
     recorder = Recorder()
@@ -90,7 +91,6 @@ def test_isolated_follower_comes_back_into_the_same_term() -> None:
         cluster.wait_until_converged()
 
 
-@pytest.mark.long
 def test_every_one_way_cut_leaves_a_majority_that_works() -> None:
     """pitfall 14, 22, 23: for all six directions. The node with all its links works."""
     recorder = Recorder()
@@ -130,7 +130,6 @@ def test_cut_between_two_followers_disturbs_nobody() -> None:
         cluster.wait_until_converged()
 
 
-@pytest.mark.long
 def test_a_write_is_answered_although_its_node_catches_up_by_a_snapshot() -> None:
     """The entry waits in the sockets of paused followers, and then their leader is cut off."""
     limits = {

@@ -16,7 +16,7 @@ from tests.system.cluster import CALM, Cluster
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import wait_until
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.long
 
 
 def raftctl(node: Node, *arguments: object, status: int = 0) -> str:
@@ -53,7 +53,6 @@ def problem(node: Node) -> str:
     return (own[0].get("problem") or "") if own else ""
 
 
-@pytest.mark.long
 def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
     """pitfall 91"""
     with Cluster(3, check_interval_ms=200, **CALM).start() as cluster:
@@ -88,7 +87,6 @@ def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
             assert client.get("key3")
 
 
-@pytest.mark.long
 def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path) -> None:
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
@@ -114,7 +112,6 @@ def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path
         assert "no state after" in raftctl(leader, "state", "--at", index + 999, status=5)
 
 
-@pytest.mark.long
 def test_a_node_that_is_far_behind_comes_back() -> None:
     """pitfall 55, 56"""
     limits = {"segment_bytes": 1 << 20, "snapshot_log_bytes": 2 << 20, "log_tail_bytes": 0}
@@ -132,7 +129,6 @@ def test_a_node_that_is_far_behind_comes_back() -> None:
         assert "snapshot" in behind.log_of_this_life
 
 
-@pytest.mark.long
 def test_a_node_stops_while_it_makes_a_snapshot() -> None:
     """pitfall 58, 60: the node ends in time, and its next start removes the incomplete snapshot."""
     with Cluster(1).start() as cluster:

@@ -12,7 +12,7 @@ from tests.system.cluster import CALM, Cluster
 from tests.system.node import Node
 from tests.system.waiting import wait_until
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.long
 
 
 def test_the_specification_allows_the_trace_of_a_real_cluster(tmp_path: Path) -> None:

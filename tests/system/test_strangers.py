@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pynng
+import pytest
 
 from raftd.config.credentials import Credentials
 from raftd.wire import codec
@@ -16,6 +17,8 @@ from tests.system.members import change
 from tests.system.node import Node
 from tests.system.test_tls import encrypted
 from tests.transport.keys import nng_tls
+
+pytestmark = pytest.mark.long
 
 
 def assert_refused(node: Node, name: str, credentials: Credentials | None = None) -> None:
