@@ -16,7 +16,7 @@ import trio
 from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.turns import Owner, Turns
 
-_CALLS_PER_TURN = 256
+_CALLS_PER_TURN = 128
 _CHECK_SECONDS = 1.0
 
 

@@ -36,8 +36,9 @@ _CREDENTIALS = struct.Struct("iII")
 _RETRY_SECONDS = 0.1
 _TRIM_SECONDS = 10.0
 _WARNING_SECONDS = 60.0
-_ACCEPTED_AT_ONCE = 64
-_BEGUN_AT_ONCE = 32
+_ACCEPTED_AT_ONCE = 256
+"""Clients take turns only after they have left the kernel's queue."""
+_BEGUN_AT_ONCE = 16
 """Starting a connection takes much longer than accepting it, and all other work waits. With far
 fewer, hundreds of new clients of a busy node would wait for seconds."""
 
