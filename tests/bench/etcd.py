@@ -23,9 +23,10 @@ ORPHANS_DIE = ("setpriv", "--pdeathsig", "KILL")
 
 
 def program():
-    """etcd 3.5 if `make test-clients` has fetched it, or else the one in PATH."""
+    """The one that ETCD names, or etcd 3.5 if `make test-clients` has fetched it, or the one in
+    PATH."""
     fetched = cache() / "trixie_etcd-client_etcd-server" / "usr" / "bin" / "etcd"
-    return str(fetched) if fetched.exists() else "etcd"
+    return os.environ.get("ETCD") or (str(fetched) if fetched.exists() else "etcd")
 
 
 class Etcd:
