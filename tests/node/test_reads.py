@@ -139,11 +139,11 @@ async def test_reads_that_come_together_take_one_thread(
         host = await cluster.leader()
         await host.put("a", "1")
         async with trio.open_nursery() as nursery:
-            for _ in range(4 * reads.MAX_IN_PLACE):
+            for _ in range(reads.SLICE_READS):
                 nursery.start_soon(host.get, "a")
             await trio.sleep(0.005)
             assert threads.most == 1
-            for _ in range(4 * reads.MAX_IN_PLACE):
+            for _ in range(reads.SLICE_READS):
                 nursery.start_soon(host.get, "a")
         assert threads.most == 2
 

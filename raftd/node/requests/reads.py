@@ -34,7 +34,8 @@ from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
 log = logging.getLogger("raftd.node")
 
 MAX_WAITING = 20_000
-MAX_IN_PLACE = 256
+MAX_IN_PLACE = 512
+"""Reads that are answered in the event loop. In a thread, each takes about twice the CPU time."""
 MAX_IN_PLACE_BYTES = 2 << 20
 SLICE_READS = 1024
 SLICE_PAGES = 32
