@@ -236,6 +236,7 @@ class Growth:
         """Nothing may grow with writes, reads, new connections and snapshots."""
         limits = {  # so small that a snapshot is taken every few seconds
             "entry_bytes": 64 << 10,
+            "history_bytes": 1 << 20,
             "log_memory_bytes": 1 << 20,
             "segment_bytes": 256 << 10,
             "snapshot_log_bytes": 1 << 20,
