@@ -175,9 +175,11 @@ def test_the_links_lead_somewhere(page: Path) -> None:
             continue
         file = page.parent / name if name else page
         assert file.exists(), target
+        if not heading:
+            continue
         headings = re.findall(r"^#+ (.*)$", file.read_text(), re.MULTILINE)
         anchors = {re.sub(r"[^\w\- ]", "", text).lower().replace(" ", "-") for text in headings}
-        assert not heading or heading in anchors, target
+        assert heading in anchors, target
 
 
 def test_the_readme_fits_on_a_landing_page() -> None:
