@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb test-system test-system-all lock clean
+.PHONY: help demo test test-short test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb test-system test-system-all test-chaos test-fence test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -35,25 +35,33 @@ help:
 	@echo 'make deb     the Debian packages, in dist/'
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
+	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
+	@echo '             MINUTES=, SUITE=trixie'
+	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
+	@echo 'make test-model   checks the model of promises with spin; some minutes'
 	@echo 'make lock    pin the newest dependencies (network)'
 	@echo 'make clean   remove .venv and everything else that was generated'
 
 demo: $(VENV)/raftd.stamp
 	@$(BIN)/python packaging/demo.py
 
-# Most tests wait most of the time, so twice as many run at once as there are cores. More are not faster.
-# Without compiled modules each of them and each daemon would take longer to start.
+# CPU time limits the tests. Two run at once on each core, so that it is busy while one of them waits for
+# a real process. Without compiled modules each worker and each daemon would take longer to start.
 unexport PYTHONDONTWRITEBYTECODE
 WORKERS ?= $(shell expr 2 '*' $$(nproc))
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadgroup
 
-test: check
-	$(PYTEST) -m 'not long'
+# The checks take one core, while the tests start on the other.
+test: $(VENV)/dev.stamp
+	@$(MAKE) --no-print-directory -j2 check test-short
 	@echo 'All checks and tests have passed. `make test-all` runs those that take long, too.'
 
 test-all: check
 	$(PYTEST)
 	@echo 'All checks and tests have passed.'
+
+test-short: $(VENV)/dev.stamp
+	$(PYTEST) -m 'not long'
 
 test-long: $(VENV)/dev.stamp
 	$(PYTEST) -m long
@@ -64,6 +72,9 @@ test-upgrade: $(VENV)/dev.stamp
 # It fetches the programs that it needs into the user's cache, and runs them on loopback.
 test-clients: $(VENV)/dev.stamp
 	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/clients
+
+test-model:
+	$(PYTHON) -m tests.model $(ONLY)
 
 ROUNDS_TO_EXPLORE ?= 10
 test-explore: $(VENV)/dev.stamp
@@ -119,6 +130,13 @@ deb:
 # Debian systems booted with systemd-nspawn, as root; where that cannot be, skipped with the reason.
 test-system: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/package
+
+test-chaos: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.chaos \
+		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
+
+test-fence: deb $(VENV)/dev.stamp
+	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/fence
 
 bench-failover: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.failover \

@@ -30,8 +30,8 @@ from pathlib import Path, PurePosixPath
 from bootstrap import INDEX, LOCK, CannotFetch, fetch
 
 WHEELS = Path(__file__).parent / "wheels"
-PYTHONS = ("cp311", "cp313")
-"""The Pythons of Debian 12 and 13. The package has extensions for both."""
+PYTHONS = ("cp311", "cp312", "cp313")
+"""The Pythons of Debian 12, Ubuntu 24.04 and Debian 13. The package has extensions for each."""
 FROM_SOURCE = {"pynng"}
 """Packages whose extension is compiled for the Debian package: see CMakeLists.txt."""
 FROM_DEBIAN = {"cffi", "pycparser"}

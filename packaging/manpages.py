@@ -2,8 +2,8 @@
 
     python3 packaging/manpages.py DIRECTORY
 
-This writes raftd.8, raftctl.1 and raftd.toml.5. A line @NAME@ in a text is replaced by options,
-commands, exit statuses or settings, which come from the code.
+This writes raftd.8, raftctl.1, raftd.toml.5 and raftd-unit.toml.5. A line @NAME@ in a text is
+replaced by options, commands, exit statuses or settings, which come from the code or the manual.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from raftd.journal import events as journal
 
 HERE = Path(__file__).parent
 SETTINGS = HERE.parent / "etc" / "raftd.toml"
+UNIT_FILE = HERE.parent / "docs" / "unit-file.md"
 _GLOBAL = {"node", "socket", "output", "timeout"}
 _PART = re.compile(r"^@([A-Z_]+)@\n", re.MULTILINE)
 
@@ -70,6 +71,11 @@ def raftctl_options() -> Iterator[str]:
     yield from _options(raftctl_cli.root, "raftctl", everything=True)
 
 
+def _context(command: click.Command, path: str) -> click.Context:
+    """A command keeps the names of its help option from the first context that asks for them."""
+    return click.Context(command, info_name=path, help_option_names=["-h", "--help"])
+
+
 def _commands(group: click.Group, path: str) -> Iterator[str]:
     context = click.Context(group, info_name=path)
     for name in sorted(group.list_commands(context)):
@@ -83,7 +89,7 @@ def _commands(group: click.Group, path: str) -> Iterator[str]:
 
 
 def _command(command: click.Command, path: str) -> Iterator[str]:
-    context = click.Context(command, info_name=path)
+    context = _context(command, path)
     usage = " ".join(command.collect_usage_pieces(context)).replace("[OPTIONS]", "")
     yield f".SS {escaped(f'{path} {usage}'.strip())}\n"
     yield from _prose(command.help or "")
@@ -107,7 +113,7 @@ def _prose(text: str) -> Iterator[str]:
 
 
 def _options(command: click.Command, path: str, *, everything: bool) -> Iterator[str]:
-    context = click.Context(command, info_name=path, **command.context_settings)
+    context = _context(command, path)
     for parameter in command.get_params(context):
         record = parameter.get_help_record(context)
         if record is None or isinstance(parameter, click.Argument):
@@ -160,6 +166,24 @@ def settings() -> Iterator[str]:
             comment = []
 
 
+def unit_file() -> Iterator[str]:
+    """Yield the page of the manual, without its title and the targets of its links."""
+    text = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", UNIT_FILE.read_text(encoding="utf-8"))
+    for block in re.findall(r"```.*?```|\S.*?(?=\n\n|\Z)", text, re.DOTALL)[1:]:
+        lines = block.replace("`", "").strip().splitlines()
+        if block.startswith("```"):
+            yield ".PP\n.RS 4\n.nf\n{}\n.fi\n.RE\n".format(escaped("\n".join(lines[1:])))
+        elif block.startswith("## "):
+            yield f".SS {escaped(block[3:])}\n"
+        elif block.startswith("|"):
+            for row in lines[2:]:
+                name, default, meaning = (escaped(each.strip()) for each in row.split("|")[1:4])
+                yield f".TP\n.B {name}\n{meaning}.\n"
+                yield f".br\nDefault: {default}.\n" if default else ""
+        else:
+            yield from _prose("\n".join(lines))
+
+
 _PARTS: dict[str, Callable[[], Iterator[str]]] = {
     "RAFTCTL_COMMANDS": raftctl_commands,
     "RAFTCTL_OPTIONS": raftctl_options,
@@ -168,6 +192,7 @@ _PARTS: dict[str, Callable[[], Iterator[str]]] = {
     "RAFTD_STATUSES": raftd_statuses,
     "EVENTS": events,
     "SETTINGS": settings,
+    "UNIT_FILE": unit_file,
 }
 
 if __name__ == "__main__":

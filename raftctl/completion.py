@@ -12,14 +12,13 @@ import click
 from raftctl.failure import Failure
 from raftctl.session import Session
 from raftd.client.protocol import KV, LEASES, NODE
+from raftd.workloads.keys import JOBS, SERVICES
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 TIMEOUT_S = 0.5
 MAX_KEYS = 200
-JOBS = "raftd/jobs/"
-"""The keys of the jobs of `raftctl once` begin with this."""
 
 
 def complete_members(
@@ -64,6 +63,13 @@ def complete_jobs(
 ) -> list[CompletionItem]:
     """The jobs that have run."""
     return _completed(ctx, start, _jobs)
+
+
+def complete_recorded_units(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """The units that have been elected, also those without an agent."""
+    return _completed(ctx, start, _recorded_units)
 
 
 def complete_services(
@@ -138,6 +144,11 @@ def _locks(session: Session, _start: str) -> list[str]:
 
 def _jobs(session: Session, start: str) -> list[str]:
     return [key.removeprefix(JOBS) for key in _keys(session, JOBS + start)]
+
+
+def _recorded_units(session: Session, start: str) -> list[str]:
+    keys = _keys(session, SERVICES + start)
+    return [key.removeprefix(SERVICES).removesuffix(".service") for key in keys]
 
 
 def _units(session: Session, _start: str) -> list[str]:

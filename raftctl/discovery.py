@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import os
+
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftd.client import discovery
 from raftd.client.discovery import SeveralDaemons
 from raftd.client.errors import NoDaemon, NotAdmitted
 
-_ELSEWHERE = f"`raftd init` sets one up; --socket or {discovery.VARIABLE} name a socket elsewhere"
+CONFIGURATIONS, DATA = "/etc/raftd", "/var/lib/raftd"
+SET_UP = "run `raftd init --tokens` on the first host of a cluster, and `raftd join` on the others"
+_ELSEWHERE = (
+    "`raftd init` sets one up, or `raftd join`;"
+    f" --socket or {discovery.VARIABLE} name a socket elsewhere"
+)
 
 
 def find(node: str | None, socket: str | None) -> str:
@@ -28,6 +35,21 @@ def find(node: str | None, socket: str | None) -> str:
         raise _nothing_runs(node) from None
 
 
+def is_fresh() -> bool:
+    """Whether the host has only the trial configuration of the package, and has never used it."""
+    import hashlib  # noqa: PLC0415 - only if no node answers
+    from pathlib import Path  # noqa: PLC0415
+
+    try:
+        (file,) = Path(CONFIGURATIONS).glob("*.toml")
+        # raftd.setup.new_file.is_trial: the last line has the SHA-256 of the others.
+        text, _, digest = file.read_bytes().rpartition(b"# ")
+        is_trial = digest.strip() == hashlib.sha256(text).hexdigest().encode()
+        return is_trial and not os.path.lexists(f"{DATA}/{file.stem}")
+    except (OSError, ValueError):
+        return False
+
+
 def _nothing_runs(node: str | None) -> Failure:
     """A Failure that explains why, if systemd knows it, or else says what to do."""
     from raftctl import services  # noqa: PLC0415 - only then
@@ -42,6 +64,8 @@ def _nothing_runs(node: str | None) -> Failure:
             f"{sentence}; {f'running here: {here}' if here else _ELSEWHERE}", ExitCode.NO_DAEMON
         )
     what, log_line = found
+    if is_fresh():
+        what = f"it is not set up: {SET_UP}. To try a single node: `systemctl start raftd@node1`"
     failure = Failure(f"{sentence}: {what}", ExitCode.NO_DAEMON)
     if log_line:
         failure.add_note(f"Its last log line: {log_line}")

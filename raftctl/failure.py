@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from raftctl.exit_codes import ExitCode
@@ -49,6 +50,15 @@ def of_call_failed(error: CallFailed) -> Failure:
         return of_no_answer(error, changes=False)
     codes = (code for kind, code in _CODES.items() if isinstance(error, kind))
     return Failure(str(error), next(codes, ExitCode.FAILED))
+
+
+@contextmanager
+def making_sense() -> Iterator[None]:
+    """Raises Failure if the client library cannot use a reply."""
+    try:
+        yield
+    except errors.ProtocolViolation as error:
+        raise of_no_answer(error, changes=False) from None
 
 
 def of_call_error(error: errors.CallError, method: str, *, changes: bool) -> Failure:

@@ -7,14 +7,12 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from raftctl import encoding
-from raftctl.failure import Failure
+from raftctl.failure import making_sense
 from raftctl.session import Session
-from raftd.client.protocol import KV
 
 if TYPE_CHECKING:
     from raftctl.answers import Item
 
-_PAGE = 1000
 _NO_OPTIONS: Mapping[str, Any] = MappingProxyType({})
 
 
@@ -39,22 +37,14 @@ def pages(
     limit: int | None = None,
     options: Mapping[str, Any] = _NO_OPTIONS,
 ) -> Iterator[list[Item]]:
-    """Read one page after another, so that even a large range needs little memory."""
-    after: str | None = None
-    left = limit
-    while left is None or left > 0:
-        count = _PAGE if left is None else min(left, _PAGE)
-        parameters: dict[str, Any] = {"prefix": encoding.wire(prefix), "limit": count}
-        parameters |= {**options, "timeout_ms": session.timeout_ms}
-        if after is not None:
-            parameters["after"] = after
-        answer = session.call(f"{KV}.Range", parameters)
-        items: list[Item] = answer["items"]
+    """Read one page after another, so that even a large range needs little memory. All show the
+    same revision. `options` are `stale` and `revision`."""
+    from raftd.client.paging import Keys  # noqa: PLC0415 - the typed calls take long to load
+
+    keys = Keys(prefix, limit=limit, **options)
+    while (call := keys.next_call()) is not None:
+        reply = session.call(call.method, call.within(session.seconds))
+        with making_sense():  # the first release names no revision
+            items = keys.take(call.answer({"revision": 0} | reply))
         if items:
-            yield items
-        if not answer["more"]:
-            return
-        if not items or items[-1]["key"] == after:
-            raise Failure("the daemon's answer makes no sense: more keys, but none after this one")
-        after = items[-1]["key"]
-        left = None if left is None else left - len(items)
+            yield reply["items"]

@@ -80,9 +80,10 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
         settings = {key: value.strip() for key, _, value in rows}
         directory = Path(settings["data_dir"])
         if "own_keys" in settings and not (directory / "keys").exists():
+            place = settings.get("advertise", "").removeprefix("tls+tcp://")
             cause = (
                 f"{directory} was wiped, or its disk is not mounted. If the data are gone, run"
-                f" `raftctl members remove {name}` and `raftctl members add {name} ADDRESS` on"
+                f" `raftctl members remove {name}` and `raftctl members add {name} {place}` on"
                 " another member, and `raftd join` here"
             )
             yield make("data-lost", CRITICAL, name, cause, f"ls -la {quote(str(directory))}")

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import gc
+import importlib
 import os
 import resource
 import signal
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 
 import pytest
+import trio
 from hypothesis import HealthCheck, settings
 
 from raftd.scheduler.scheduler import Scheduler
@@ -18,6 +21,7 @@ settings.register_profile("explore", deadline=None, suppress_health_check=[Healt
 settings.register_profile("raftd", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("raftd")
 
+TASKS_SEED = int(os.environ.get("TASKS_SEED", "0"))
 LONG_TIMEOUT_S = 1200
 """For tests that are marked `long`. pyproject.toml has the limit of the others."""
 INHERITED = (
@@ -34,10 +38,31 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
-def pytest_collection_finish():
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session):
     """The garbage collector need not search all modules and tests again and again."""
-    gc.collect()
-    gc.freeze()
+    gc.disable()
+    try:
+        _import_own_share(session.config)
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.set_threshold(10_000)
+        gc.enable()
+
+
+def _import_own_share(config):
+    """In a new checkout, each worker would rewrite the assertions of all modules, which takes most
+    of its collection. So each begins with its share, and finds the others' in __pycache__."""
+    worker = getattr(config, "workerinput", None)
+    if worker is None or config.args != ["tests"]:
+        return
+    files = sorted(config.rootpath.glob("tests/**/test_*.py"))
+    for file in files[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]:
+        with suppress(Exception):  # the collection reports it
+            name = ".".join(file.relative_to(config.rootpath).with_suffix("").parts)
+            importlib.import_module(name)
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -60,6 +85,12 @@ def _limit_of_open_files() -> Iterator[None]:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     yield
     resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+@pytest.fixture(autouse=True)
+def _order_of_tasks() -> None:
+    """trio runs tasks that are ready in a random order. In virtual time, nothing else is random."""
+    trio._core._run._r.seed(TASKS_SEED)
 
 
 @pytest.fixture

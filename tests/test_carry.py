@@ -1,4 +1,4 @@
-"""The Debian package contains exactly the Python packages in the lock, for both Pythons."""
+"""The Debian package contains exactly the Python packages in the lock, for each Python."""
 
 from __future__ import annotations
 
@@ -49,17 +49,17 @@ def lock(carry: Any, package: str, version: str, *contents: bytes) -> None:
     carry.LOCK.write_text(f"{package}=={version}{hashes}\n    # via raftd\n")
 
 
+PYTHONS = ("cp311", "cp312", "cp313")
 NAMES = [
     f"a_b-1.0-{python}-{abi}-{system}.whl"
-    for python, abi in (("cp311", "cp311"), ("cp313", "cp313"), ("cp313", "cp313t"))
+    for python, abi in (*((each, each) for each in PYTHONS), ("cp313", "cp313t"))
     for system in (f"manylinux_2_17_{MACHINE}", "manylinux_2_17_aarch64", "musllinux_1_2_x86_64")
 ]
 
 
-def test_wheels_are_chosen_for_both_versions_of_python(carry: Any) -> None:
+def test_wheels_are_chosen_for_each_version_of_python(carry: Any) -> None:
     assert carry.wanted("a-b", "1.0", [*NAMES, "a_b-1.0.tar.gz", "a_b-1.0.1-cp311.whl"]) == [
-        f"a_b-1.0-cp311-cp311-manylinux_2_17_{MACHINE}.whl",
-        f"a_b-1.0-cp313-cp313-manylinux_2_17_{MACHINE}.whl",
+        f"a_b-1.0-{each}-{each}-manylinux_2_17_{MACHINE}.whl" for each in PYTHONS
     ]
 
 
@@ -128,8 +128,8 @@ def test_a_source_archive_is_unpacked(carry: Any, tmp_path: Path) -> None:
 def test_wheels_with_different_versions_of_a_module_stop_the_build(
     carry: Any, tmp_path: Path
 ) -> None:
-    contents = [wheel({"a_b/__init__.py": f"x = {n}"}) for n in (1, 2)]
-    for python, content in zip(("cp311", "cp313"), contents, strict=True):
+    contents = [wheel({"a_b/__init__.py": f"x = {n}"}) for n in (1, 2, 3)]
+    for python, content in zip(PYTHONS, contents, strict=True):
         (carry.WHEELS / f"a_b-1.0-{python}-{python}-manylinux_2_17_{MACHINE}.whl").write_bytes(
             content
         )

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -24,12 +25,14 @@ import pytest
 from raftctl.cli import root as raftctl
 from raftctl.exit_codes import ExitCode
 from raftd.cli import cli as raftd
+from raftd.workloads import keys
 from tests.system.waiting import PATIENCE_S, wait_until
 
 ROOT = Path(__file__).parents[1]
 README = ROOT / "README.md"
 PAGES = (*sorted(ROOT.glob("docs/*.md")), README)
 """The README comes last, because it kills a node."""
+FOR_DEVELOPERS = [ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")]
 SOCKET = "raftd-demo/node1/raftd.sock"
 READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
 """These may be repeated, because it can take a moment until they show the expected output."""
@@ -40,6 +43,7 @@ _VARYING = [
     for pattern, name in (
         (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
         (r"\b\d+(\.\d)? (ms|s|min|h|[KM]iB)\b", "AMOUNT"),
+        (r"AMOUNT AMOUNT", "AMOUNT"),  # "2 min 10 s"
         (r"\b[0-9a-f]{32,}\b", "ID"),
         (r"node\d in term \d+", "LEADER"),
         (r"\w+@node\d", "USER"),
@@ -95,11 +99,18 @@ def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+def in_memory() -> Path | None:
+    """On a busy disk, `raftctl doctor` would rightly find that it is slow."""
+    memory = Path("/dev/shm")
+    has_room = os.access(memory, os.W_OK) and shutil.disk_usage(memory).free > 4 << 30
+    return memory if has_room else None
+
+
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
     """The home directory of a user who has started the README's cluster."""
     start = next(command for command, _ in examples(README) if "raftd cluster" in command)
-    with tempfile.TemporaryDirectory(prefix="raftd-docs-") as name:
+    with tempfile.TemporaryDirectory(prefix="raftd-docs-", dir=in_memory()) as name:
         home = Path(name)
         (home / ".venv").symlink_to(sys.prefix)
         with (home / "log").open("wb") as log:
@@ -118,6 +129,7 @@ def home() -> Iterator[Path]:
             cluster.wait()
 
 
+@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.xdist_group("docs")  # one cluster for all pages
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
@@ -167,7 +179,7 @@ def test_the_commands_exist(page: Path) -> None:
         assert {word for word in words if word.startswith("-") and word != "-"} <= options, words
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", [*PAGES, *FOR_DEVELOPERS], ids=lambda page: page.name)
 def test_the_links_lead_somewhere(page: Path) -> None:
     for target in re.findall(r"\]\(([^)]+)\)", page.read_text()):
         name, _, heading = target.partition("#")
@@ -180,6 +192,22 @@ def test_the_links_lead_somewhere(page: Path) -> None:
         headings = re.findall(r"^#+ (.*)$", file.read_text(), re.MULTILINE)
         anchors = {re.sub(r"[^\w\- ]", "", text).lower().replace(" ", "-") for text in headings}
         assert heading in anchors, target
+
+
+def test_the_pages_that_the_package_names_exist() -> None:
+    patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*.service")
+    patterns += ("etc/*.toml", "packaging/man/*", "packaging/monitoring/*", "packaging/*.catalog")
+    text = "".join(file.read_text() for each in patterns for file in ROOT.glob(each))
+    named = set(re.findall(r"(?<![\w-])[a-z-]+\.md\b", text.replace("\\-", "-")))
+    assert named
+    assert named <= {page.name for page in PAGES}
+
+
+def test_the_table_of_raftds_keys_has_each_one() -> None:
+    listed = (ROOT / "docs/keys.md").read_text().partition("## Keys of raftd itself")[2]
+    names = [value for name, value in vars(keys).items() if name.isupper()]
+    assert names
+    assert [name for name in names if f"`{name.removeprefix('raftd/')}" not in listed] == []
 
 
 def test_the_readme_fits_on_a_landing_page() -> None:

@@ -363,6 +363,7 @@ def _happen(each: Operation, state: dict[str, str | None], expected: str | None)
     return each
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**32), st.integers(1, 20))
 def test_histories_of_a_simulated_register_are_accepted(seed: int, clients: int) -> None:
@@ -371,6 +372,7 @@ def test_histories_of_a_simulated_register_are_accepted(seed: int, clients: int)
     assert illegal is None, illegal
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32), st.data())
 def test_swapped_values_are_judged_like_brute_force_does(seed: int, data: st.DataObject) -> None:
@@ -384,6 +386,7 @@ def test_swapped_values_are_judged_like_brute_force_does(seed: int, data: st.Dat
     assert (check(operations) is None) == brute_force(operations)
 
 
+@pytest.mark.long
 @settings(max_examples=12, deadline=None)
 @given(st.integers(0, 2**32))
 def test_stale_read_in_a_long_history_is_found(seed: int) -> None:

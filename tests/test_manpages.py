@@ -6,12 +6,14 @@ import importlib.util
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import click
 import pytest
 
 from raftctl.cli import root as raftctl
+from raftctl.elect import settings as unit_settings
 from raftctl.exit_codes import MEANINGS
 from raftd.cli import cli as raftd
 from raftd.config.settings import LIMITS, SETTINGS
@@ -20,18 +22,14 @@ from raftd.journal.events import MESSAGE_IDS
 from raftd.varlink.protocol import INTERFACES, SERVICE
 
 PACKAGING = Path(__file__).parents[1] / "packaging"
-PAGES = ("raftctl.1", "raftd.8", "raftd.toml.5")
+PAGES = ("raftctl.1", "raftd.8", "raftd.toml.5", "raftd-unit.toml.5")
 
 
 @pytest.fixture(scope="module")
 def pages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    spec = importlib.util.spec_from_file_location("manpages", PACKAGING / "manpages.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    """In a process of its own: click would keep the help options, without -h, for later tests."""
     directory = tmp_path_factory.mktemp("man")
-    module.main(directory)
+    subprocess.run([sys.executable, PACKAGING / "manpages.py", directory], check=True)
     return directory
 
 
@@ -132,3 +130,8 @@ def test_text_is_escaped_for_roff(pages: Path) -> None:
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
     assert module.escaped(".SH x\n'y \\z -1") == "\\&.SH x\n\\&'y \\ez \\-1"
+
+
+def test_the_page_of_a_units_file_has_each_setting(pages: Path) -> None:
+    listed = re.findall(r"^\.TP\n\.B (\w+)$", text(pages, "raftd-unit.toml.5"), re.MULTILINE)
+    assert sorted(listed) == sorted({*unit_settings.NAMES, *unit_settings.CHECK_NAMES})

@@ -62,6 +62,16 @@ groups:
         annotations:
           summary: "{{ $labels.subject }}: {{ $labels.code }}. Run raftctl doctor on a member."
 
+      # A failover that has worked is no finding, but its cause may need a repair.
+      - alert: RaftdServiceFailedOver
+        expr: >-
+          time() - max by (cluster_id, unit)
+          (max_over_time(raftd_unit_failover_timestamp_seconds[15m]) > 0) < 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.unit }} has failed over. Run raftctl explain {{ $labels.unit }}."
+
       - alert: RaftdRequestsFail
         expr: >-
           sum by (cluster_id, node) (rate(raftd_requests_total{result="unavailable"}[5m]))

@@ -18,6 +18,8 @@ last gap is repeated, because another host may have told the neighbours somethin
 must be shorter than half of LIFETIME_S."""
 COMPLAINTS_S = 60
 """The time between warnings about another host."""
+RIVAL_S = 25
+"""Another device is forgotten after so long. It answers each announcement."""
 PATIENCE_S = 5
 """How long the interface may be down, for example while the network is restarted."""
 MOST_REMOVALS = 10
@@ -25,6 +27,8 @@ MOST_REMOVALS = 10
 
 
 class Keeper:
+    """`rivals` are the MAC addresses of other devices that have the address, too."""
+
     def __init__(
         self, place: Place, kernel: Kernel, neighbours: Neighbours, warn: Callable[[str], None]
     ) -> None:
@@ -41,6 +45,8 @@ class Keeper:
         self._gap = 0
         self._next_announcement = 0.0
         self._next_complaint = 0.0
+        self.rivals: dict[bytes, float] = {}
+        """With the time when each was last heard."""
 
     def turn(self, now: float) -> float:
         """Returns when the next turn is due. Raises CannotHave."""
@@ -55,7 +61,7 @@ class Keeper:
         self._link = link
         if now >= self._next_announcement:
             self._announce(now, link)
-        return self._next_announcement
+        return min([self._next_announcement, *(each + RIVAL_S for each in self.rivals.values())])
 
     def _wait(self, now: float, link: Link | None) -> float:
         if self._link is not None:
@@ -68,9 +74,11 @@ class Keeper:
 
     def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
         """Not always True then, because two hosts would answer each other without end."""
-        if not owners or now < self._next_complaint:
+        others = owners - self._kernel.macs() if owners - self.rivals.keys() else owners
+        heard = self.rivals | dict.fromkeys(others, now)
+        self.rivals = {mac: time for mac, time in heard.items() if now < time + RIVAL_S}
+        if now < self._next_complaint:
             return False
-        others = owners - self._kernel.macs()
         if others:
             macs = ", ".join(mac.hex(":") for mac in sorted(others))
             self._warn(f"another host uses {self._ip}, too. Its MAC address is {macs}")

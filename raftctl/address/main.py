@@ -5,6 +5,8 @@
 
 `keep` removes the address when it ends. If it was killed, systemd runs `remove` (ExecStopPost=). If
 that fails, too, the kernel removes the address (LIFETIME_S).
+
+For the agent, /run/raftd-address/IP has the MAC address of each other device with the address.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 
 from raftctl.address.interface import choose
 from raftctl.address.keeper import Keeper
@@ -62,13 +65,21 @@ def _keep(name: str) -> None:
     try:
         due = keeper.turn(time.monotonic())
         notify(f"READY=1\nSTATUS={wanted.ip} is on {link.name}")
+        told = None
         while True:
+            if (rivals := sorted(keeper.rivals)) != told:
+                _tell_agent(str(wanted.ip), told := rivals)
             patience = max(0, due - time.monotonic())
             select.select([kernel.fileno(), neighbours.fileno()], [], [], patience)
             kernel.forget_changes()
             due = keeper.turn(time.monotonic())
     finally:
         _remove(name)
+
+
+def _tell_agent(ip: str, rivals: Sequence[bytes]) -> None:
+    with suppress(OSError), open(f"/run/raftd-address/{ip}", "w") as file:  # noqa: PTH123
+        file.writelines(f"{mac.hex(':')}\n" for mac in rivals)
 
 
 def _remove(name: str) -> None:

@@ -20,7 +20,7 @@ from raftctl.table import Cell, Column
 from raftctl.text import clean, readable
 from raftd.client.protocol import NODE
 
-_HEADS = (Column("CLIENT"), Column("CERTIFICATE"), Column("RIGHTS"))
+_HEADS = (Column("CLIENT"), Column("CREDENTIALS"), Column("RIGHTS"))
 _CERTIFICATE = rb"-----BEGIN CERTIFICATE-----[\w+/=\s]+-----END CERTIFICATE-----"
 _ADD = "raftctl clients add patroni patroni.pem --write /service/"
 _CA = "raftctl clients ca > ca.pem"
@@ -33,8 +33,8 @@ _CA = "raftctl clients ca > ca.pem"
 def clients(ctx: click.Context) -> None:
     """Show or change who may use the etcd port.
 
-    At an https:// address, each client needs a certificate and rights. The list holds for all
-    nodes.
+    At an https:// address, each client needs a certificate or a password, and rights. The list
+    holds for all nodes.
     """
     if ctx.invoked_subcommand is None:
         ctx.invoke(list_clients)
@@ -58,7 +58,7 @@ def list_clients(session: Session, stale: bool) -> None:
         for each in found:
             printer.json(_as_json(each))
     elif found:
-        rows = [[Cell(e["name"]), Cell(_certificates(e)), Cell(_rights(e))] for e in found]
+        rows = [[Cell(e["name"]), Cell(_credentials(e)), Cell(_rights(e))] for e in found]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
     else:
         printer.lines(["no client is listed"])
@@ -70,7 +70,10 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
     return name
 
 
-@clients.command(examples=f"{_ADD}\nraftctl clients add kube-apiserver-etcd-client --all")
+@clients.command(
+    examples=f"{_ADD}\nraftctl clients add kube-apiserver-etcd-client --all\n"
+    "raftctl clients add app --password --write /app/"
+)
 @click.argument("name", shell_complete=complete_clients, callback=_name)
 @click.argument("file", required=False, shell_complete=complete_files)
 @click.option(
@@ -93,6 +96,16 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
     is_flag=True,
     help="It may use all keys except those under raftd/, use other clients' leases, and compact.",
 )
+@click.option(
+    "--password/--no-password",
+    default=None,
+    help="Set its password, from a prompt or standard input, or remove it. This ends its tokens.",
+)
+@click.option(
+    "--common-name",
+    is_flag=True,
+    help="Accept your CA's certificates for NAME, instead of listed ones and beside a password.",
+)
 @pass_session
 def add(
     session: Session,
@@ -102,18 +115,24 @@ def add(
     read: tuple[str, ...],
     write: tuple[str, ...],
     everything: bool,
+    password: bool | None,
+    common_name: bool,
 ) -> None:
     """Admit a client, or replace its rights.
 
-    FILE has its certificate, or several; "-" is standard input. Without FILE, a listed client keeps
-    its certificates, and a new one needs a certificate with the common name NAME from your own CA
+    FILE has its certificate, or several; "-" is standard input. A listed client keeps the
+    credentials that you do not give, and its rights if you only set or remove its password. A new
+    one without FILE or --password needs a certificate with the common name NAME from your own CA
     (ca_file in [etcd]). If its rights change, its connections are closed.
     """
-    if everything == bool(read or write):
+    keeps_rights = password is not None and not (everything or read or write)
+    if everything == bool(read or write) and not keeps_rights:
         raise click.UsageError("Give --read PREFIX, --write PREFIX or both, or else --all.")
     if "" in write:
         raise click.UsageError("The prefix of --write is empty: for all keys, give --all.")
-    parameters = {
+    if password and file == "-":
+        raise click.UsageError("Standard input is for the password: give FILE by its name.")
+    parameters: dict[str, Any] = {
         "name": name,
         "certificates": None if file is None else _certificates_in(file),
         "all": everything,
@@ -121,6 +140,10 @@ def add(
         "write": [encoding.wire(os.fsencode(each)) for each in write],
         "timeout_ms": session.timeout_ms,
     }
+    if password is not None:  # a node of raftd 0.2 refuses parameters that it does not know
+        parameters["password"] = _read_password(name) if password else ""
+    if common_name:
+        parameters["common_name"] = True
     answer = session.call(f"{NODE}.AddClient", parameters, changes=True)
     client = answer.pop("client")
     for warning in answer["warnings"]:
@@ -129,9 +152,20 @@ def add(
         session.printer.json(_as_json(client) | answer)
     else:
         done = "updated" if answer["existed"] else "added"
-        session.printer.lines(
-            [clean(f"{done} {name} ({_certificates(client)}): {_rights(client)}")]
-        )
+        session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
+
+
+def _read_password(name: str) -> str:
+    """One line, without its end. The node checks its length."""
+    if sys.stdin is not None and sys.stdin.isatty():
+        prompt = f"Password for {name} (it is not shown)"
+        text: str = click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True)
+    else:
+        text = encoding.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
+        text = text.removesuffix("\n").removesuffix("\r")
+    if not text or re.search("[\0\r\n\ud800-\udfff]", text):
+        raise Failure("the password must be one line of UTF-8 text, not empty", ExitCode.USAGE)
+    return text
 
 
 def _certificates_in(file: str) -> str:
@@ -147,7 +181,7 @@ def _certificates_in(file: str) -> str:
 @click.argument("name", shell_complete=complete_clients, callback=_name)
 @pass_session
 def remove(session: Session, /, name: str) -> None:
-    """Lock a client out, and close its connections.
+    """Lock a client out, and end its connections and tokens.
 
     Its leases expire, and its other keys stay. A node that is cut off from the leader serves it old
     data until the node catches up.
@@ -189,8 +223,13 @@ def _warn(sentence: str) -> None:
     print(f"raftctl: warning: {clean(sentence)}", file=sys.stderr)
 
 
-def _certificates(client: dict[str, Any]) -> str:
-    return ", ".join(each[:16] for each in client["fingerprints"]) or "by common name"
+def _credentials(client: dict[str, Any]) -> str:
+    found = [each[:16] for each in client["fingerprints"]]
+    if client.get("common_name", not found):
+        found.append("by common name")
+    if client.get("password"):
+        found.append("password")
+    return ", ".join(found)
 
 
 def _rights(client: dict[str, Any]) -> str:

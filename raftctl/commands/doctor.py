@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl import check, findings, services, stopped_node
+from raftctl import check, discovery, findings, services, stopped_node
 from raftctl.commands.status import fetch
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -18,7 +18,7 @@ from raftctl.session import Session
 from raftctl.text import clean
 
 if TYPE_CHECKING:
-    from raftctl.answers import Status
+    from raftctl.answers import Finding, Status
 
 _OF_UNITS = {"service-down", "service-no-standby", "standby-broken"}
 """The daemon may not read the journal, so this command adds it to these findings."""
@@ -52,8 +52,11 @@ def doctor(session: Session, config: Path | None) -> int:
         if failure.code not in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}:
             raise
         files = [config] if config else stopped_node.configurations(session)
+        is_of_the_system = all(file.parent == stopped_node.SYSTEM_DIRECTORY for file in files)
         if not files:
             raise
+        if config is None and is_of_the_system and discovery.is_fresh():
+            return _show(session, check.State.UNKNOWN, [_not_set_up()], answered)
         found = [each for file in files for each in stopped_node.examine(file, failure)]
     else:
         found = findings.of(status)
@@ -61,7 +64,16 @@ def doctor(session: Session, config: Path | None) -> int:
             if each["code"] in _OF_UNITS and (lines := services.last_errors(each["subject"])):
                 each["cause"] += f". Its last log lines on {status['node']}: {' | '.join(lines)}"
         answered = [each["name"] for each in status["members"] if each["reachable"]]
-    state, printer = check.state_of(found), session.printer
+    return _show(session, check.state_of(found), found, answered)
+
+
+def _not_set_up() -> Finding:
+    cause = f"is not set up: {discovery.SET_UP}"
+    return findings.make("node-down", findings.CRITICAL, "this host", cause, "raftd init --help")
+
+
+def _show(session: Session, state: check.State, found: list[Finding], answered: list[str]) -> int:
+    printer = session.printer
     if session.json:
         printer.json({"state": state.name.lower(), "findings": found, "answered": answered})
     elif found:

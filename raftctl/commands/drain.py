@@ -3,12 +3,13 @@ maintenance."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
 
 from raftctl import encoding
 from raftctl.completion import complete_members
 from raftctl.elect import survey
-from raftctl.elect.candidates import DRAINED, HELD, WAITS, Candidate
 from raftctl.elect.survey import Survey
 from raftctl.failure import Failure
 from raftctl.keys import below
@@ -16,6 +17,8 @@ from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.text import clean
 from raftd.client.protocol import KV, NODE
+from raftd.workloads.keys import DRAINED
+from raftd.workloads.services import HELD, WAITS, Candidate
 
 _EXAMPLES = """
 raftctl drain           this host's node, before an upgrade
@@ -31,14 +34,17 @@ def drain(session: Session, name: str | None, force: bool) -> None:
     """Keep a member away from leadership and from units.
 
     If it leads, it hands leadership over. Its units (see `raftctl units`) move to other nodes, and
-    the command ends when they run there. Until `raftctl undrain`, it does not lead again, not even
-    after a restart, and runs a unit only if no other node can. It still votes and stores
+    the command ends when they run there. Until `raftctl undrain`, also after a restart, it leads
+    or runs a unit only if no other node can. It still votes and stores
     everything. `raftctl status` shows it as drained.
     """
+    before: dict[str, list[Candidate]] = {}
+    with suppress(Failure):  # a unit can have left by the time the node answers
+        before = survey.units(session, stale=True)
     who = _call(session, "Drain", name, {"force": True} if force else {})
     if not session.json:
         session.printer.lines([clean(f"{who} is drained: it does not lead")])
-    units = _move_units(session, who)
+    units = _move_units(session, who, before)
     if session.json:
         found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
         session.printer.json({"name": who, "drained": True, "units": found})
@@ -50,7 +56,9 @@ def drain(session: Session, name: str | None, force: bool) -> None:
         session.printer.lines([clean(sentence)])
 
 
-def _move_units(session: Session, who: str) -> list[tuple[str, Candidate]]:
+def _move_units(
+    session: Session, who: str, before: dict[str, list[Candidate]]
+) -> list[tuple[str, Candidate]]:
     """Wait until other nodes have taken over the units that the node `who` has. Returns the units,
     and who has them now."""
     if not survey.units(session, stale=True):
@@ -58,7 +66,8 @@ def _move_units(session: Session, who: str) -> list[tuple[str, Candidate]]:
     # The node writes this key too, but a moment later, and not if its version is older.
     key = {"key": _key(who), "value": "", "timeout_ms": session.timeout_ms}
     session.call(f"{KV}.Put", key, changes=True)
-    had = [unit for unit, each in Survey(session).units.items() if each[0].node == who]
+    queues = [*before.items(), *Survey(session).units.items()]
+    had = [*dict.fromkeys(unit for unit, each in queues if each[0].node == who)]
 
     def holders(found: Survey) -> list[tuple[str, Candidate]] | None:
         now = [(unit, found.units[unit][0]) for unit in had if unit in found.units]
@@ -67,7 +76,7 @@ def _move_units(session: Session, who: str) -> list[tuple[str, Candidate]]:
                 return None  # it still moves
         return now
 
-    return survey.until(session, holders)
+    return survey.until(session, holders, who, had)
 
 
 @click.command(cls=Command, examples="raftctl undrain")

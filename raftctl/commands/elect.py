@@ -15,7 +15,7 @@ from raftctl.elect.files import Files
 from raftctl.elect.host import Host, ask
 from raftctl.elect.queue import Queue
 from raftctl.elect.unit import elected_name, service_for
-from raftctl.elect.unit_set import Graph
+from raftctl.elect.unit_set import Graph, mount_users
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
@@ -43,7 +43,9 @@ def elect(session: Session, unit: str, stops: bool, prepare: bool) -> None:
             return
         sentence = f"systemd must run this: `systemctl enable --now {service_for(name)}`"
         raise Failure(sentence, ExitCode.USAGE)
-    chosen, problem = settings.Settings(), None
+    # If the file is invalid, a holder goes on with the times and the fence of its lease.
+    memory, problem = Files(name).recall(), None
+    chosen = settings.Settings() if memory is None else settings.Settings(memory.margins)
     try:
         chosen = settings.load(name)
         _check_nodes(session)
@@ -66,6 +68,7 @@ def _check_set(name: str, *, saves: bool) -> None:
     if saves and not files.is_registered():
         try:
             files.save(verdict.members, saved)
+            files.save_users(mount_users(graph, verdict.members))
         except OSError as error:
             raise Failure(f"cannot save the set of {name}: {error}") from None
     if verdict.refusal is not None:

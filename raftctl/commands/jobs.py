@@ -8,16 +8,17 @@ from typing import Any
 
 import click
 
-from raftctl import jobs as store
 from raftctl import table, units
 from raftctl.completion import complete_jobs
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.jobs import SUCCESS, Run
-from raftctl.losses import Losses
+from raftctl.jobs import claims
+from raftctl.jobs.losses import Losses
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column, Row
+from raftd.workloads import clocks
+from raftd.workloads.jobs import SUCCESS, Run, is_overdue
 
 _HEADS = (Column("JOB"), Column("BEGAN"), Column("HOST"), Column("DURATION"), Column("STATUS"))
 _DEFAULT_COUNT = 20
@@ -48,21 +49,23 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
     """
     runs: list[tuple[str, Run]] = []
     if name is None:
-        for each in store.names(session):
-            last = store.last_run(session, each)
+        for each in claims.names(session):
+            last = claims.last_run(session, each)
             runs += [] if last is None else [(each, last)]
     else:
-        runs = [(name, run) for run in store.last_runs(session, name, count or _DEFAULT_COUNT)]
+        runs = [(name, run) for run in claims.last_runs(session, name, count or _DEFAULT_COUNT)]
         if not runs:
             sentence = f'no run of "{name}" is known: `raftctl jobs` lists all jobs'
             raise Failure(sentence, ExitCode.NOT_FOUND)
-    runs = [*_with_losses(runs, Losses(session))]
-    now_ms = time.time_ns() // 1_000_000
+    losses = Losses(session)
+    runs = [*_with_losses(runs, losses)]
+    ahead_ms = [each.get("clock_ms") for each in losses.status["members"]]
+    now_ms = clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
     printer = session.printer
     if session.json:
         for job, run in runs:
             printer.json(
-                _as_json(job, run) | ({} if name else {"overdue": _is_overdue(run, now_ms)})
+                _as_json(job, run) | ({} if name else {"overdue": is_overdue(run, now_ms)})
             )
     elif runs:
         rows = [_row(job, run, now_ms, is_last=name is None) for job, run in runs]
@@ -84,14 +87,10 @@ def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[
         yield job, run._replace(lost=lost)
 
 
-def _is_overdue(run: Run, now_ms: int) -> bool:
-    return now_ms - run.started_ms >= 2 * run.every_ms
-
-
 def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
     age_ms = now_ms - run.started_ms
     duration_ms = None if run.ended_ms is None else run.ended_ms - run.started_ms
-    if is_last and _is_overdue(run, now_ms):
+    if is_last and is_overdue(run, now_ms):
         status = Cell(f"OVERDUE: has not run for {units.duration(age_ms)}", "bad")
     elif run.result == SUCCESS:
         status = Cell("success")

@@ -12,7 +12,7 @@ import click
 from raftctl import encoding, ttl
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, making_sense
 from raftctl.keys import pages
 from raftctl.listing import show
 from raftctl.options import Group, exactly_one, pass_session
@@ -205,8 +205,8 @@ def delete(session: Session, key: str, prefix: bool, base64: bool) -> None:
     """Remove KEY.
 
     It is not an error if the key does not exist. `raftctl kv range` shows which keys start with a
-    prefix. More than 10,000 keys are removed in several steps. To get one back, use `raftctl kv
-    revert`.
+    prefix. More than 10,000 keys are removed in several steps; if a later one fails, the exit
+    code is 9. To get a key back, use `raftctl kv revert`.
     """
     if prefix:
         _delete_all(session, encoding.argument(key, "KEY", base64=base64))
@@ -219,20 +219,24 @@ def delete(session: Session, key: str, prefix: bool, base64: bool) -> None:
 def _delete_all(session: Session, prefix: bytes) -> None:
     if not prefix:
         raise click.UsageError("An empty KEY with --prefix would remove all keys.")
-    step = {"delete": encoding.wire(prefix), "prefix": True, "limit": _STEP}
-    deleted = 0
-    while True:
-        parameters = {"then": [step], "timeout_ms": session.timeout_ms}
-        answer = session.call(f"{KV}.Txn", parameters, changes=True)
-        count = answer["results"][0]["deleted"]
-        deleted += count
-        if count < _STEP:
-            break
+    from raftd.client.deleting import Steps  # noqa: PLC0415 - the typed calls take long to load
+
+    steps = Steps(prefix, _STEP)
+    while (call := steps.next_call()) is not None:
+        try:
+            reply = session.call(call.method, call.within(session.seconds), changes=True)
+            with making_sense():
+                steps.take(call.answer(reply))
+        except Failure as failure:
+            if not steps.deleted:
+                raise
+            raise Failure(steps.stopped_by(failure), ExitCode.OUTCOME_UNKNOWN) from failure
+    deleted, revision = steps.deleted, steps.revision
     if session.json:
-        session.printer.json({"revision": answer["revision"], "deleted": deleted})
+        session.printer.json({"revision": revision, "deleted": deleted})
     else:
         keys = "1 key" if deleted == 1 else f"{deleted} keys"
-        session.printer.lines([f"revision {answer['revision']} ({keys} deleted)"])
+        session.printer.lines([f"revision {revision} ({keys} deleted)"])
 
 
 @kv.command(
@@ -265,8 +269,7 @@ def range_(
     a terminal, long values are cut. -o json prints one complete object per line. Keys with a LEASE
     are deleted when it ends.
 
-    More than 1000 keys are read in several steps, and the store may change between them, except
-    with --revision.
+    More than 1000 keys are read in several steps, all of which show the same revision.
     """
     start = encoding.argument(prefix, "PREFIX", base64=base64)
     found = pages(session, start, limit, {"stale": stale} | _at(revision))

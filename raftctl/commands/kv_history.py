@@ -10,7 +10,7 @@ import click
 from raftctl import encoding, table, units
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, making_sense
 from raftctl.options import Command, pass_session
 from raftctl.printer import Printer
 from raftctl.session import Session
@@ -21,7 +21,6 @@ from raftd.client.protocol import KV
 if TYPE_CHECKING:
     from raftctl.answers import Event, Item
 
-_PAGE = 1000
 _DEFAULT_COUNT = 20
 _HEADS = (
     Column("REVISION", right=True),
@@ -136,19 +135,16 @@ def _reverted(session: Session, revision: int, *, changed: bool) -> None:
 
 def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[list[Event]]:
     """The newest `count` changes, page by page."""
-    before: int | None = None
-    while count > 0:
-        asked = parameters | {"limit": min(count, _PAGE), "timeout_ms": session.timeout_ms}
-        if before is not None:
-            asked["before"] = before
-        answer = session.call(f"{KV}.History", asked)
-        events: list[Event] = answer["events"][:count]  # all changes of one revision come together
+    from raftd.client.paging import Past  # noqa: PLC0415 - the typed calls take long to load
+
+    key = encoding.from_wire(parameters["key"])
+    past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
+    while (call := past.next_call()) is not None:
+        reply = session.call(call.method, parameters | call.within(session.seconds))
+        with making_sense():
+            events = past.take(call.answer(reply))
         if events:
-            yield events
-        if not answer["more"] or not events:
-            return
-        before = events[-1]["revision"]
-        count -= len(events)
+            yield reply["events"][: len(events)]
 
 
 def _find(session: Session, key: str, revision: int | None = None) -> Item | None:

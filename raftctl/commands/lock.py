@@ -56,7 +56,7 @@ Write sudo before raftctl, not into COMMAND: only root can stop what root runs."
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up if others have the lock for so long, such as 30s. 0: do not wait.",
+    help="Give up if others have the lock for this long, such as 30s. 0: do not wait.",
 )
 @pass_session
 def lock(
@@ -65,8 +65,8 @@ def lock(
     """Run COMMAND while no other host has the lock NAME.
 
     Everybody who wants the lock gets it in turn. As with flock(1), it is held as long as COMMAND or
-    any process that it has started is alive, and is free a moment later. raftctl waits for all of
-    them, and ends with the status of COMMAND, or 128 + N if signal N has ended it.
+    any process that has inherited its files is alive, and is free a moment later. raftctl waits for
+    all of them, and ends with the status of COMMAND, or 128 + N if signal N has ended it.
 
     Elections and restarts of raftd do not disturb COMMAND. If this host is cut off, or its raftd no
     longer answers, COMMAND and what it has started get SIGTERM after about 10 seconds, and SIGKILL

@@ -8,7 +8,6 @@ import click
 
 from raftctl import encoding, table, units
 from raftctl.completion import complete_locks
-from raftctl.elect.candidates import UNITS
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
@@ -16,6 +15,7 @@ from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import readable
 from raftd.client.protocol import LEASES
+from raftd.workloads.keys import UNITS
 
 if TYPE_CHECKING:
     from raftctl.answers import Claim

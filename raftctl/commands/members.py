@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftctl import change_view, encoding, status_view, table
-from raftctl.commands import members_keys
+from raftctl.commands import members_keys, members_units
 from raftctl.commands.status import fetch
 from raftctl.completion import complete_members
 from raftctl.exit_codes import ExitCode
@@ -142,6 +142,9 @@ def remove(session: Session, /, name: str, **options: bool) -> None:
 
     Its data directory cannot be used again. To bring the node back, add it again and start it with
     an empty directory. If the members have their own keys, its host is locked out at once.
+
+    Its units (see `raftctl units`) first get 30 seconds, or the time of --timeout, to move to other
+    nodes. Then it is removed in any case, and the command names those that stay.
     """
     _change(session, "remove", name, "{name} is removed", **options)
 
@@ -222,37 +225,51 @@ def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, d
 
 def _change(session: Session, action: str, name: str, done: str, **parameters: Any) -> None:
     method, given = _request(action, name, parameters)
-    answer = session.call(
-        f"{NODE}.{method}",
-        {"timeout_ms": session.timeout_ms, **given},
-        changes=not parameters["dry_run"],
-    )
+
+    def call(**more: bool) -> dict[str, Any]:
+        asked = {"timeout_ms": session.timeout_ms, **given, **more}
+        return session.call(f"{NODE}.{method}", asked, changes=not asked.get("dry_run"))
+
+    units = members_units.held_by(session, name) if action in {"remove", "replace"} else {}
+    moves = bool(units) and action == "remove" and not parameters["dry_run"]
+    if moves and _would_succeed(call(dry_run=True)["report"], force=parameters["force"]):
+        units = members_units.move_away(session, name, units)
+    answer = call()
     change: Change = answer["report"]
-    file = change.get("configuration_file")
     if session.json:
-        session.printer.json(
-            {**change, "token": answer["token"]} if "token" in answer else {**change}
-        )
+        more = {"token": answer["token"]} if "token" in answer else {}
+        if units:
+            more["units"] = [
+                {"unit": u, "node": c.node, "state": c.state} for u, c in units.items()
+            ]
+        session.printer.json({**change, **more})
+    elif change["already"]:
+        session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
     else:
-        if change["already"]:
-            session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
-            return
+        is_removed = action == "remove" and change.get("index") is not None
+        notes = members_units.describe(name, units, is_removed=is_removed)
         # Only the file for the new host goes to standard output, so that `>` can save it.
         say = _to_stderr if action in {"add", "replace"} else session.printer.lines
-        printer = session.printer
-        say(change_view.lines(change, printer.columns, printer.paint))
-        if change.get("index") is not None:
-            say([clean(done.format(name=name))])
-        elif not change.get("refused"):
-            say(["nothing was done (--dry-run)"])
-        if file:
-            printer.text(file)
+        say(_lines(session, change, notes, done.format(name=name)))
+        if file := change.get("configuration_file"):
+            session.printer.text(file)
         if token := answer.get("token"):
             members_keys.say_token(session, given["name"], token)
     refused = change.get("refused")
     if refused and change.get("index") is None and not change["already"]:
         insist = "; --force does it anyway" if change["forcible"] else ""
         raise Failure(f"refused: {refused}{insist}", ExitCode.REFUSED)
+
+
+def _would_succeed(trial: Change, *, force: bool) -> bool:
+    return not trial.get("refused") or (force and trial["forcible"])
+
+
+def _lines(session: Session, change: Change, notes: list[str], done: str) -> list[str]:
+    lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
+    if change.get("index") is not None:
+        return [*lines, clean(done)]
+    return lines if change.get("refused") else [*lines, "nothing was done (--dry-run)"]
 
 
 def _to_stderr(lines: list[str]) -> None:

@@ -13,14 +13,16 @@ from pathlib import Path
 import click
 
 from raftctl import discovery, ttl, units
-from raftctl.completion import JOBS, complete_files, complete_jobs, complete_services
+from raftctl.completion import complete_files, complete_jobs, complete_services
 from raftctl.elect.unit import full_name
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.jobs import SUCCESS, Job, Run
+from raftctl.jobs.claims import Job
 from raftctl.options import Runner, pass_session
 from raftctl.session import Session
 from raftctl.text import clean
+from raftd.workloads.jobs import SUCCESS, Run
+from raftd.workloads.keys import JOBS
 
 _NOTES = """Without COMMAND, it only says whether this host must run the job now: 0 yes, 123
 no, because it has run already, 255 unknown. With 0, the job counts as run. If
@@ -198,7 +200,7 @@ def _result() -> str:
 
 
 def _install(session: Session, unit: str, name: str, every: int, retries: int) -> None:
-    from raftctl import drop_in  # noqa: PLC0415 - rarely needed
+    from raftctl.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
     socket = session.socket and Path(session.socket).absolute()
@@ -217,7 +219,7 @@ def _install(session: Session, unit: str, name: str, every: int, retries: int) -
 
 
 def _uninstall(session: Session, unit: str) -> None:
-    from raftctl import drop_in  # noqa: PLC0415 - rarely needed
+    from raftctl.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
     path = drop_in.uninstall(unit)
     if session.json:

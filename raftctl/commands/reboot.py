@@ -54,7 +54,7 @@ host: systemctl enable --now {TIMER}"""
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up after waiting for so long, such as 1h. With --when-needed: 0.",
+    help="Give up after waiting this long, such as 1h. With --when-needed: 0.",
 )
 @click.option("--status", "shows", is_flag=True, help="Only show whose turn it is.")
 @click.pass_context
@@ -120,13 +120,13 @@ def _wait(
     host: Host, step: Callable[[], None], say: Callable[[str, str], None], seconds: int | None
 ) -> str | None:
     """Repeat `step` until it is this host's turn. Returns why it is not, after so many seconds."""
-    end = None if seconds is None else host.time() + seconds
+    end = None if seconds is None else host.monotonic() + seconds
     said = ""
     while True:
         try:
             step()
         except Later as reason:
-            if end is not None and host.time() >= end:
+            if end is not None and host.monotonic() >= end:
                 return str(reason)
             if str(reason) != said:
                 said = str(reason)

@@ -143,8 +143,8 @@ def restore(
     """Start a new cluster on this host from the backup FILE.
 
     This runs `raftd restore`. The node must be stopped and have no data. Run this on one host
-    first: it prints the command for the other hosts. Then start all nodes. The exit codes are those
-    of raftd(8), for example 65 if FILE is damaged or not a backup.
+    first: it prints what to do on the others. The exit codes are those of raftd(8), for example 65
+    if FILE is damaged or not a backup.
     """
     del session
     beside = Path(sys.argv[0]).absolute().with_name("raftd")

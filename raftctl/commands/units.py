@@ -9,21 +9,12 @@ import click
 
 from raftctl import encoding, table, text
 from raftctl import units as words
+from raftctl.commands import units_prefer
+from raftctl.commands.units_forget import forget
 from raftctl.commands.units_hold import hold, resume
 from raftctl.commands.units_show import show
 from raftctl.completion import complete_members, complete_units
 from raftctl.elect import survey
-from raftctl.elect.candidates import (
-    BLOCKED,
-    BROKEN,
-    MOVES,
-    PART,
-    RUNS,
-    STUCK,
-    UNFIT,
-    WAITS,
-    Candidate,
-)
 from raftctl.elect.survey import Survey
 from raftctl.elect.unit import elected_name, service_for
 from raftctl.exit_codes import ExitCode
@@ -32,6 +23,17 @@ from raftctl.options import Group, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftd.client.protocol import KV, NODE
+from raftd.workloads.keys import MOVES
+from raftd.workloads.services import (
+    BLOCKED,
+    BROKEN,
+    PART,
+    RUNS,
+    STUCK,
+    UNFIT,
+    WAITS,
+    Candidate,
+)
 
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _EXAMPLES = """
@@ -71,22 +73,28 @@ def units(ctx: click.Context) -> None:
 units.add_command(show)
 units.add_command(hold)
 units.add_command(resume)
+units.add_command(units_prefer.prefer)
+units.add_command(forget)
 
 
 def _hints(name: str, found: Survey) -> Iterator[str]:
     holder = found.units[name][0]
     if holder.has_failed:
         yield f"{name} {holder.state}: `systemctl status {name}` on {holder.node} says why"
-    if found.next(name) is None:
+    if len(found.units[name]) == 1:
         yield f"Nobody else can run {name}: enable {service_for(name)} on another host"
     if found.is_held(name):
         yield f"{name} does not fail over until `raftctl units resume {name}`"
+    if (preference := found.preference(name)).suspended:
+        again = units_prefer.command_for(name, preference)
+        yield f"{name} was moved, and does not return until `{again}`"
     for each in found.units[name][1:]:
-        if each.state.startswith(BROKEN):
-            yield f"{name} on {each.node} {each.state}"
-            yield f"  After a repair there: `systemctl restart {service_for(name)}`"
-        elif each.state == UNFIT:
+        if each.state == UNFIT:
             yield f"{name} cannot move to {each.node}: {UNFIT}"
+        elif each.has_failed:
+            yield f"{name} on {each.node} {each.state}"
+        if each.state.startswith(BROKEN) and not each.cannot_start:
+            yield f"  After a repair there: `systemctl restart {service_for(name)}`"
 
 
 def _row(name: str, found: Survey) -> list[Cell]:
@@ -113,6 +121,7 @@ def _as_json(name: str, found: Survey) -> dict[str, Any]:
         "since_ms": holder.since_ms,
         "next": None if successor is None else successor.node,
         "held": found.is_held(name),
+        "preference": units_prefer.as_json(found.preference(name)),
         "standbys": [
             {"node": each.node, "state": each.state, "works": each.works}
             for each in found.units[name][1:]
@@ -128,7 +137,7 @@ def move(session: Session, unit: str, member: str) -> None:
     """Have NODE run UNIT from now on.
 
     The node that runs it stops it first. The command ends when NODE runs the unit, and it is not an
-    error if it already did.
+    error if it already did. This suspends a return to a preferred host.
     """
     name, node = elected_name(unit), member
     found = Survey(session)
@@ -138,14 +147,20 @@ def move(session: Session, unit: str, member: str) -> None:
     before = found.units[name][0].node
     if before != node:
         _check(session, found, name, node)
+    if (preference := found.preference(name)).returns:
+        units_prefer.suspend_return(session, name, preference)
+    if before != node:
         key, value = encoding.wire(f"{MOVES}{name}".encode()), encoding.wire(node.encode())
         parameters = {"key": key, "value": value, "timeout_ms": session.timeout_ms}
         session.call(f"{KV}.Put", parameters, changes=True)
-    _wait(session, name, node)
+    _wait(session, name, before, node)
     if session.json:
         session.printer.json({"unit": name, "node": node, "before": before})
     else:
-        session.printer.lines([text.clean(f"{node} runs {name}")])
+        lines = [f"{node} runs {name}"]
+        if preference.returns:
+            lines.append(f"It does not return until `{units_prefer.command_for(name, preference)}`")
+        session.printer.lines(map(text.clean, lines))
 
 
 def _check(session: Session, found: Survey, name: str, node: str) -> None:
@@ -163,7 +178,7 @@ def _check(session: Session, found: Survey, name: str, node: str) -> None:
         raise Failure(sentence, ExitCode.REFUSED)
     if node in found.drained:
         raise Failure(f"{node} is drained: first `raftctl undrain {node}`", ExitCode.REFUSED)
-    if candidate.state == UNFIT or candidate.state.startswith(PART):
+    if candidate.cannot_start or candidate.state == UNFIT or candidate.state.startswith(PART):
         raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
     if candidate.has_failed and not candidate.state.startswith(BROKEN):
         sentence = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
@@ -182,7 +197,7 @@ def _check_movable(found: Survey, name: str) -> None:
         raise Failure(f"{name} {holder.state} on {holder.node}: move that", ExitCode.REFUSED)
 
 
-def _wait(session: Session, name: str, node: str) -> None:
+def _wait(session: Session, name: str, before: str, node: str) -> None:
     """Return when the node runs the unit. Raises Failure if that will not happen."""
 
     def runs(found: Survey) -> bool | None:
@@ -197,4 +212,4 @@ def _wait(session: Session, name: str, node: str) -> None:
         now = "" if holder.node == node else f". Now {holder.node} has it"
         raise Failure(f"{sentence}{now}")
 
-    survey.until(session, runs)
+    survey.until(session, runs, before, [name] if before != node else [])

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import click
 
 from raftctl import text
 from raftctl.completion import complete_units
-from raftctl.elect import records, survey
-from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, Hold
+from raftctl.elect import survey
 from raftctl.elect.unit import elected_name, service_for
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -20,8 +18,9 @@ from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
-
-T = TypeVar("T")
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS
+from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
 
 CONFIRM_S = 10.0
 """How long the host has to confirm, unless there is a --timeout."""
@@ -78,7 +77,7 @@ def resume(session: Session, unit: str, force: bool) -> None:
     while found is not None and not _begin_resuming(session, name, found):
         found = _read(session, name)
     if found is not None and force:
-        _do(session, calls.revoke(found.lease))
+        survey.do(session, calls.revoke(found.lease))
         sentence += f". Power {node} off if you have not: it may still run {name}"
     elif found is not None and not _ends(session, name, found.lease):
         sentence = (
@@ -99,7 +98,7 @@ def _holder(session: Session, name: str) -> str:
 
 def _ask(session: Session, name: str) -> Hold:
     node = _holder(session, name)
-    asked = Hold(node, ASKED, _do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
+    asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
     if _replace(session, name, None, asked):
         return asked
     return _read(session, name) or asked  # another administrator was faster
@@ -119,17 +118,17 @@ def _ends(session: Session, name: str, lease: int) -> bool:
 def _read(session: Session, name: str) -> Hold | None:
     if (value := below(session, HOLDS).get(name)) is None:
         return None
-    found = records.decode(Hold(), value)
-    if records.encode(found) != value:
+    found = services.decode(Hold(), value)
+    if services.encode(found) != value:
         raise Failure(f"the key {HOLDS}{name} was not written by this version of raftctl")
     return found
 
 
 def _replace(session: Session, name: str, old: Hold | None, new: Hold | None) -> bool:
     key = f"{HOLDS}{name}"
-    same = Compare(key, absent=True) if old is None else Compare(key, value=records.encode(old))
-    change = Delete(key) if new is None else Put(key, records.encode(new), lease=new.lease)
-    return _do(session, calls.txn(Txn([same], [change]))).succeeded
+    same = Compare(key, absent=True) if old is None else Compare(key, value=services.encode(old))
+    change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
+    return survey.do(session, calls.txn(Txn([same], [change]))).succeeded
 
 
 def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
@@ -138,11 +137,6 @@ def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold 
     while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
         time.sleep(survey.POLL_S)
     return found
-
-
-def _do(session: Session, call: calls.Call[T]) -> T:
-    reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
-    return call.answer(reply)
 
 
 def _print(session: Session, name: str, node: str, sentence: str, *, held: bool) -> None:

@@ -9,12 +9,13 @@ import click
 
 from raftctl import table, text
 from raftctl import units as words
+from raftctl.commands import units_prefer
 from raftctl.completion import complete_units
-from raftctl.elect import records, settings, survey
+from raftctl.elect import settings
 from raftctl.elect.admission import judge, unsaved_sets
 from raftctl.elect.files import Files
 from raftctl.elect.host import ask
-from raftctl.elect.records import SERVICES, Move
+from raftctl.elect.survey import Survey
 from raftctl.elect.unit import check_loaded, elected_name
 from raftctl.elect.unit_set import Graph
 from raftctl.failure import Failure
@@ -22,6 +23,10 @@ from raftctl.keys import below
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column
+from raftd.workloads import services
+from raftd.workloads.keys import SERVICES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import Move
 
 _HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
 
@@ -37,13 +42,15 @@ def show(session: Session, unit: str) -> None:
     what it knows, and then fails with the reason.
     """
     name = elected_name(unit)
-    found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None}
-    silence = None
+    found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
+    silence, preference = None, Preference()
     try:
-        candidates = survey.units(session).get(name, ())
+        cluster = Survey(session)
+        candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
+        found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
         if (value := below(session, SERVICES).get(name)) is not None:
-            found["last_move"] = records.decode(Move(), value)._asdict()
+            found["last_move"] = services.decode(Move(), value)._asdict()
     except Failure as failure:
         silence = failure
     try:
@@ -57,7 +64,9 @@ def show(session: Session, unit: str) -> None:
     elif found["set"]:
         rows = [[Cell(word) for word in each.values()] for each in found["set"]]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
-        printer.lines(["", *(text.clean(f"{head:<11}{line}") for head, line in _facts(found))])
+        printer.lines(
+            ["", *(text.clean(f"{head:<11}{line}") for head, line in _facts(found, preference))]
+        )
     if (problem := refusal or silence) is not None:
         printer.flush()
         raise problem
@@ -65,35 +74,41 @@ def show(session: Session, unit: str) -> None:
 
 def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     """The set and its settings, and why an agent would refuse it. Raises Failure."""
-    files, chosen = Files(name), settings.load(name)
+    files = Files(name)
+    margins, check = settings.load(name)
     graph = Graph(ask, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
-    members, refusal, *_ = judge(graph, name, {**files.other_sets(), **unsaved_sets(graph, files)})
-    margins, check = chosen
+    others = {**files.other_sets(), **unsaved_sets(graph, files)}
+    members, refusal, *_ = judge(graph, name, others, fences=margins.fences)
     found: dict[str, Any] = {
         "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
         "ttl_ms": round(margins.ttl_s * 1000),
         "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
-        "check": None if check is None else _check(check),
+        "fence": margins.fences,
+        "check": None if check is None else _check(check, [each.name for each in members]),
     }
     return found, refusal
 
 
-def _check(check: settings.CheckSettings) -> dict[str, Any]:
-    found = check._asdict()
+def _check(check: settings.CheckSettings, units: list[str]) -> dict[str, Any]:
+    found = check._replace(standby=check.runs_on_standbys(units))._asdict()
     for name in ("interval", "timeout", "grace"):
         found[f"{name}_ms"] = round(found.pop(f"{name}_s") * 1000)
     return found
 
 
-def _facts(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
     yield "TTL", words.duration(found["ttl_ms"])
     yield "Stop time", words.duration(found["stop_time_ms"])
+    if found["fence"]:
+        yield "Fence", "by watchdog"
     if check := found["check"]:
         where = ", also on standbys" if check["standby"] else ""
         yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
     if (hosts := found["hosts"]) is not None:
         yield "Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in hosts) or "none"
+    if preference.nodes:
+        yield "Prefers", units_prefer.in_words(preference)
     if (move := found["last_move"]) and move["before"]:
         way = f"from {move['before']} to {move['node'] or 'no host yet'}"
         yield "Last move", f"{words.moment(move['time_ms'])} {way}: {move['reason']}"

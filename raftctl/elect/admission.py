@@ -33,12 +33,12 @@ def unsaved_sets(graph: Graph, files: Files) -> Sets:
     return {root: discover(graph, root) for root in map(elected_by, agents)}
 
 
-def judge(graph: Graph, name: str, others: Sets) -> Verdict:
+def judge(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
     """`others` are the other sets of this host."""
     if (sentence := _not_electable(graph, name)) is not None:
         return Verdict([], _refused(sentence))
     taken = {each.name for members in others.values() for each in members}
-    members = discover(graph, name, taken)
+    members = discover(graph, name, taken, fences=fences)
     owners = {
         lock: root
         for root, theirs in others.items()

@@ -6,18 +6,25 @@ import math
 from collections.abc import Collection
 from contextlib import suppress
 
-from raftctl.elect.candidates import RUNS, STUCK, UNFIT
+from raftctl.elect.admission import Verdict
 from raftctl.elect.check import Check
 from raftctl.elect.files import Files
 from raftctl.elect.fitness import Fitness
 from raftctl.elect.holds import Holding
 from raftctl.elect.host import Host
+from raftctl.elect.obstacles import Obstacles
 from raftctl.elect.queue import Place, Queue
-from raftctl.elect.runner import Runner, Wait
+from raftctl.elect.reporting import Reporting
+from raftctl.elect.runner import Runner
 from raftctl.elect.settings import Settings
-from raftctl.elect.tenure import Tenure
+from raftctl.elect.states import State
+from raftctl.elect.systemctl import Wait
+from raftctl.elect.tenure import STEP_S, Tenure
+from raftctl.elect.unit import unescaped
 from raftctl.failure import Failure
+from raftctl.text import clean
 from raftd.errors import CallFailed
+from raftd.workloads.services import CANNOT_START, RUNS, STUCK, UNFIT
 
 LOOK_S = 1.0
 """How often the agent looks for what administrators have changed."""
@@ -26,7 +33,8 @@ STUCK_S = 5.0
 
 
 class Agent:
-    """`standby_check` runs all the time, `service_check` only while the set runs here."""
+    """`standby_check` runs all the time, `service_check` only while the set runs here. The agent
+    `fences` if its settings ask for that."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
         self.name = queue.unit
@@ -34,32 +42,61 @@ class Agent:
         self.host = host
         self.files = files
         self.tenure = Tenure(settings.margins, queue, host, files)
-        self.runner = Runner(self.name, host, files)
-        self.holding = Holding(queue, self.tenure, files)
+        self.runner = Runner(self.name, host, files, fences=settings.margins.fences)
+        self.holding = Holding(queue, self.tenure)
         self.fitness = Fitness()
-        check = None if settings.check is None else Check(settings.check, host)
-        self.standby_check = check if check and check.settings.standby else None
-        self.service_check = None if self.standby_check else check
+        self.obstacles = Obstacles(self.runner, queue, host, files)
+        self.state = State.NEW
+        self.fences = settings.margins.fences
+        self._reporting = Reporting(settings, self.tenure, queue, host, files)
+        self._check = None if settings.check is None else Check(settings.check, host)
+        self.standby_check: Check | None = None
+        self.service_check = self._check
         self._locks = set(self.runner.further_locks)
         """Those that this host may have queued for."""
         self._warning = ""
         self._refresh_at = 0.0
+        if self.fences or self.tenure.is_fenced:
+            host.hurry()
 
     @property
-    def state(self) -> str:
-        """What other hosts should know about this one before it serves."""
+    def is_running(self) -> bool:
+        """The set has been started here. The last process may have done that."""
+        return self.tenure.may_run and not self.runner.root.has_ended
+
+    @property
+    def standing(self) -> str:
+        """What the queue should say about this host before it serves."""
         if self.tenure.may_run and self.runner.root.is_active:
             return RUNS
         check = self.standby_check
         if check is not None and (check.failure or not check.has_passed):
             return UNFIT
+        is_resting = self.host.now() < self.fitness.rests_until
+        if self.obstacles.found and not is_resting:
+            return f"{CANNOT_START}{self.obstacles.found[0]}"
         return self.fitness.state(self.host.now())
 
-    def say(self, state: str) -> None:
+    def say(self, standing: str) -> None:
         """If there is no quorum now, the next call tries again."""
-        if (place := self.tenure.place) is not None and place.state != state:
+        if (place := self.tenure.place) is not None and place.state != standing:
             with suppress(CallFailed):
-                self.queue.say(place, state)
+                self.queue.say(place, standing)
+
+    def report(self) -> None:
+        self._reporting.publish(self.state, self.runner, self.obstacles)
+
+    def look_for_obstacles(self, wait: Wait, *, hurries: bool = False) -> None:
+        before = self.obstacles.found
+        if self.is_running:
+            self.obstacles.forget()
+            return
+        self.obstacles.look(wait, fences=self.fences, hurries=hurries)
+        for each in self.obstacles.found:
+            if each not in before:
+                self.host.log(f"<4>cannot start {self.name}: {each}")
+        if before and not self.obstacles.found:  # they explain the failures, and are repaired
+            self.fitness = Fitness()
 
     def check_standby(self) -> None:
         if self.standby_check is not None:
@@ -73,13 +110,23 @@ class Agent:
         except OSError as error:
             self.host.tell(f"cannot save the hold: {error}")
 
+    def find_set(self, wait: Wait) -> Verdict:
+        verdict = self.runner.refresh(wait)
+        if (check := self._check) is not None:
+            names = [each.name for each in self.runner.members]
+            if check.settings.runs_on_standbys(names):
+                self.standby_check, self.service_check = check, None
+            else:
+                self.standby_check, self.service_check = None, check
+        return verdict
+
     def refresh(self, wait: Wait) -> None:
         """Follow changes of the unit files."""
         if self.host.now() >= self._refresh_at:
             self._refresh_at = self.host.now() + LOOK_S / 2
             self._locks.update(self.runner.further_locks)
             if self.runner.is_outdated():
-                self.warn(self.runner.refresh(wait).refusal)
+                self.warn(self.find_set(wait).refusal)
             self._release_former()
 
     def _release_former(self) -> None:
@@ -114,13 +161,24 @@ class Agent:
             self.service_check.reset()
         kill_at, stuck_at = self.host.now() + seconds, math.inf
         spared = self.runner.without_processes()  # a kill would hit only their stop commands
-        while left := self.runner.stop(lambda: self.wait(kill_at, spared)):
+
+        def wait() -> None:
+            if self.tenure.has_lock and not self.tenure.must_stop:  # or no quorum may answer
+                self.report()
+            self.wait(kill_at, spared)
+
+        while left := self.runner.stop(wait):
             again = self.host.now()
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
-                self.host.tell(state := f"{STUCK}{' and '.join(left)}")
-                self.say(state)
-                again += STUCK_S
+                self.host.tell(standing := f"{STUCK}{' and '.join(map(self._with_users, left))}")
+                if not self.tenure.must_stop:
+                    self.say(standing)
+                again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
             while self.host.now() <= again:
-                self.wait(kill_at, spared)
+                wait()
         self.tenure.stopped()
+
+    def _with_users(self, unit: str) -> str:
+        users = self.host.users_of(f"/{unescaped(unit)}") if unit.endswith(".mount") else []
+        return clean(f"{unit} (used by {', '.join(users)})") if users else unit

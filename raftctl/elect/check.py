@@ -84,6 +84,8 @@ def _probe(kind: str, target: str, *, verify: bool) -> Callable[[], object]:
             None if "SSL_CERT_FILE" in os.environ else ssl.get_default_verify_paths().capath
         )
         context = ssl.create_default_context(capath=authorities)
+        # As curl does. Python's own choice differs from 3.13 on, and refuses many private CAs.
+        context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
         if not verify:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         return HTTPSConnection(url.netloc, context=context)

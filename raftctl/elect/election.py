@@ -1,28 +1,25 @@
-"""`Election`: runs a set while this host has its locks. `run` returns when this process must end.
+"""`Election`: drives the state machine of states.py. `run` returns when this process must end.
 
-    wait for the lock ─▶ take the set's other locks ─▶ start and watch ─▶ stop ─▶ release, and again
-                                        ▲                     │
-                                        └──────── held ◀──────┘
-
-The locks are released only when all units have stopped and none of their processes is left. If this
-process is killed, the set keeps running, and the lease lasts. The next process takes them over, or
-calls `finish` if nothing of this should run any more.
+The states without the lock are here. service.py has those with it.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from contextlib import suppress
 
 from raftctl.elect.agent import LOOK_S, Agent
-from raftctl.elect.candidates import HELD, HELD_STOPPED
 from raftctl.elect.queue import Place
-from raftctl.elect.service import Held, Leave, Service
+from raftctl.elect.returning import Returning
+from raftctl.elect.service import Service
 from raftctl.elect.settings import path_of
+from raftctl.elect.states import URGENT, Event, Interrupt, State, after
 from raftctl.elect.tenure import STEP_S
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftd.errors import CallFailed, Invalid, LeaseLost
+from raftd.workloads.services import HELD, HELD_STOPPED
 
 PATIENCE_S = 10.0
 """A set that runs already at the start may go on so long until the cluster answers."""
@@ -31,105 +28,131 @@ REFUSED_S = 3600.0
 
 
 class Election:
+    """One process of the agent."""
+
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
         self._name = agent.name
         self._host = agent.host
         self._tenure = agent.tenure
+        self._service = Service(agent)
+        """A new one for each time in the queue, and after each hold."""
+        self._interrupt = Interrupt(Event.TERMINATED)
+        """The last one. It says why the set is stopped."""
+        self._refusal: Failure | None = None
+        self._is_elected = True
+        """False when the agent has ended, and is no longer enabled."""
 
     def run(self, problem: Failure | None = None) -> None:
         """Raises Failure, after it has stopped the set: `problem`, or why the set is not safe."""
-        try:
-            self._admit(problem)
-            while not self._host.must_end:
-                if (place := self._join()) is not None:
-                    self._take_turn(place)
-        except Failure as failure:
-            if self._tenure.may_run:
-                self._host.log(f"stops {self._name}, which must not run without the lock")
-            self._end()
-            self._host.status(str(failure))
-            raise
-        if not self._end():
+        self._drive(lambda: self._admit(problem))
+        if self._refusal is not None:
+            self._host.status(str(self._refusal))
+            raise self._refusal
+        if not self._is_elected:
             with suppress(CallFailed):
                 self._agent.queue.drop_record()
 
     def finish(self) -> None:
         """If the last process was killed while it should stop the set, do that for it."""
+        self._drive(self._pick_up)
+
+    def _drive(self, begin: Callable[[], Event]) -> None:
+        agent = self._agent
+        while agent.state is not State.ENDED:
+            work = {
+                State.NEW: begin,
+                State.JOINING: self._join,
+                State.WAITING: self._wait,
+                State.EVICTING: self._evict,
+                State.CLAIMING: self._service.claim,
+                State.STARTING: self._service.start,
+                State.RUNNING: self._service.run,
+                State.RESTARTING: self._service.restart,
+                State.HELD: self._stay,
+                State.STOPPING: self._stop,
+                State.ENDING: self._end,
+            }[agent.state]
+            try:
+                event = work()
+            except Interrupt as interrupt:
+                self._interrupt, event = interrupt, interrupt.event
+            except Failure as failure:
+                self._refusal, event = failure, Event.REFUSED
+            agent.state = after(agent.state, event)
+
+    @property
+    def _place(self) -> Place:
+        assert self._tenure.place is not None
+        return self._tenure.place
+
+    # ---- NEW
+
+    def _admit(self, problem: Failure | None) -> Event:
+        """Raises Failure."""
+        agent, tenure = self._agent, self._tenure
+        if tenure.may_run:
+            tenure.become_ready()  # for the watchdog
+            self._resume()
+        else:
+            tenure.forbid()
+        verdict = agent.find_set(agent.wait)
+        is_running = bool(agent.runner.left())
+        if not is_running and not tenure.hold:
+            tenure.stopped()
+        was_holder = tenure.may_run and agent.files.permits()
+        refusal = verdict.refusal or problem
+        if refusal is None and not is_running:
+            agent.look_for_obstacles(agent.wait)
+            refusal = agent.obstacles.refusal
+        if is_running and not was_holder:
+            tenure.end_in(PATIENCE_S if refusal is None else REFUSED_S)
+        is_guarded = verdict.can_go_on or verdict.refusal is None
+        is_spared = bool(tenure.hold) or (was_holder and is_guarded)
+        if refusal is not None and not is_spared:
+            raise refusal
+        agent.warn(refusal)
+        return Event.ADMITTED
+
+    def _pick_up(self) -> Event:
+        self._host.must_end = True  # the last process has got the signal
         if self._tenure.may_run:
             self._resume()
-            self._agent.runner.refresh(self._agent.wait)
-        self._end()
+            self._agent.find_set(self._agent.wait)
+        return Event.TERMINATED
 
     def _resume(self) -> None:
         """Nothing keeps the last process's lease alive, so this comes before all else."""
         if self._tenure.lease:
             with suppress(CallFailed):
-                self._tenure.join(self._agent.state)
+                self._tenure.join(self._agent.standing)
 
-    def _admit(self, problem: Failure | None) -> None:
+    # ---- JOINING
+
+    def _join(self) -> Event:
+        """Raises Failure."""
         agent, tenure = self._agent, self._tenure
-        if tenure.may_run:
-            tenure.is_ready = True  # for the watchdog
-            self._resume()
-        else:
-            tenure.forbid()
-        verdict = agent.runner.refresh(agent.wait)
-        if not agent.runner.left() and not tenure.hold:
-            tenure.stopped()
-        was_holder = tenure.may_run and agent.files.permits()
-        refusal = verdict.refusal or problem
-        if agent.runner.left() and not was_holder:
-            tenure.end_in(PATIENCE_S if refusal is None else REFUSED_S)
-        can_go_on = was_holder and (verdict.can_go_on or verdict.refusal is None)
-        if refusal is not None and not (can_go_on or tenure.hold):
-            raise refusal
-        agent.warn(refusal)
+        while not self._host.must_end:
+            tenure.renew()
+            if tenure.must_stop:
+                self._host.tell(f"stops {self._name}, because it is not sure to have the lock")
+                return Event.INTRUDED
+            if self._ask_for_place():
+                self._service = Service(agent)
+                return Event.HOLD_SAVED if tenure.hold else Event.JOINED
+            agent.wait()
+            self._look_around()
+        return Event.TERMINATED
 
-    def _end(self) -> bool:
-        """Returns whether the unit is still elected on this host."""
-        if not self._tenure.hold:
-            self._agent.stop()
-        self._tenure.release()
-        return self._agent.files.retire()
-
-    def _join(self) -> Place | None:
-        """One attempt. Raises Failure."""
-        agent, tenure = self._agent, self._tenure
-        tenure.renew()
-        if tenure.must_stop:
-            self._host.tell(f"stops {self._name}, because it is not sure to have the lock")
-            agent.stop()
-        place = None
+    def _ask_for_place(self) -> bool:
         try:
-            place = tenure.join(agent.state)
+            self._tenure.join(self._agent.standing)
         except Invalid as error:
             raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
             self._host.tell(f"cannot ask for the lock: {error}")
-        tenure.is_ready = True  # the lock may take long, and must not delay the boot
-        tenure.feed()
-        if place is None:
-            agent.wait()
-            self._look_around()
-        return place
-
-    def _take_turn(self, place: Place) -> None:
-        """Returns when the place is given up, or when a hold begins or ends."""
-        agent, service = self._agent, Service(self._agent, place)
-        try:
-            if self._tenure.hold:
-                self._stay(place)
-                return
-            self._wait(place)
-            service.run()
-        except Held:
-            return
-        except Leave as leave:
-            self._host.tell(str(leave))
-            agent.stop(agent.tenure.margins.term_s if leave.hangs else math.inf)
-            service.record(leave)
-            self._tenure.release()
+        self._tenure.become_ready()  # the lock may take long, and must not delay the boot
+        return self._tenure.place is not None
 
     def _look_around(self) -> None:
         """Without the lock. If a unit was started despite the guard, it must stop at once."""
@@ -139,54 +162,95 @@ class Election:
         if not self._tenure.may_run and agent.runner.was_started():
             self._tenure.end_in(0)
 
-    def _wait(self, place: Place) -> None:
-        """Return when this host has the lock. Raises Leave, Held."""
-        agent, tenure = self._agent, self._tenure
+    # ---- WAITING and EVICTING
+
+    def _wait(self) -> Event:
+        agent, tenure, place = self._agent, self._tenure, self._place
+        returning = Returning(agent.queue, self._host)
         before = None
         while True:
             if (lost := tenure.renew()) is not None:
-                raise Leave(f"has lost its place in the queue: {lost}")
+                raise Interrupt(Event.LOST, f"has lost its place in the queue: {lost}")
             if self._host.must_end:
-                raise Leave("does not wait any more")
-            if tenure.has_lock:
-                return
-            if place.waiting is not None:
+                raise Interrupt(Event.TERMINATED, "does not wait any more")
+            if not tenure.has_lock and place.waiting is not None:
                 agent.follow_hold(place)
-            if tenure.hold or tenure.has_lock:
-                raise Held
+            if tenure.hold:
+                return Event.HOLD_SAVED
+            if tenure.has_lock:
+                return Event.GRANTED
             self._look_around()
             if tenure.must_stop or (tenure.may_run and place.waiting is not None):
                 self._host.tell(f"stops {self._name} here, because {self._who_runs()}")
                 tenure.end_in(0)
-                agent.stop()
-                before = None
+                return Event.INTRUDED
             if place.waiting != before:
                 before = place.waiting
                 self._host.tell(self._who_runs())
-            agent.check_standby()
-            agent.say(agent.state)
-            tenure.feed()
-            is_urgent = agent.standby_check is not None or place.waiting is None
-            with suppress(LeaseLost):  # `renew` reports it
-                place.acquire(tenure.within(STEP_S if is_urgent else LOOK_S))
-            self._host.pause(0)
+            self._stand_by(returning)
+
+    def _stand_by(self, returning: Returning) -> None:
+        """Tell the others about this host, and wait a moment for the lock."""
+        agent, place = self._agent, self._place
+        is_behind = place.waiting is not None
+        if is_behind:
+            agent.look_for_obstacles(agent.wait)
+        agent.check_standby()
+        agent.say(agent.standing)
+        if is_behind:
+            agent.report()
+            returning.look(place)
+        self._tenure.feed()
+        is_urgent = agent.standby_check is not None or not is_behind
+        with suppress(LeaseLost):  # `renew` reports it
+            place.acquire(self._tenure.within(STEP_S if is_urgent else LOOK_S))
+        self._host.pause(0)
 
     def _who_runs(self) -> str:
         with suppress(CallFailed, IndexError):
             return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
         return f"another host runs {self._name}"
 
-    def _stay(self, place: Place) -> None:
-        """During a hold, only report what the administrator does with the set."""
-        agent, tenure = self._agent, self._tenure
+    def _evict(self) -> Event:
+        self._agent.stop()
+        return Event.STOPPED
+
+    # ---- HELD
+
+    def _stay(self) -> Event:
+        agent, tenure, place = self._agent, self._tenure, self._place
         self._host.tell(f"{self._name} is held here until `raftctl units resume {self._name}`")
-        while tenure.hold and not self._host.must_end:
+        while not self._host.must_end:
+            if not tenure.hold:
+                return Event.HOLD_ENDED
             if tenure.renew() is not None:
                 tenure.release()
-                return
+                return Event.LOST
             agent.refresh(agent.wait)
             agent.runner.watch(agent.wait)
             agent.check_standby()
             agent.say(HELD if agent.runner.is_up else HELD_STOPPED)
+            agent.report()
             agent.follow_hold(place)
             tenure.pause()
+        return Event.TERMINATED
+
+    # ---- STOPPING and ENDING
+
+    def _stop(self) -> Event:
+        why = self._interrupt
+        self._host.tell(str(why))
+        self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
+        self._service.record(why)
+        self._tenure.release()
+        return Event.STOPPED
+
+    def _end(self) -> Event:
+        tenure = self._tenure
+        if self._refusal is not None and tenure.may_run:
+            self._host.log(f"stops {self._name}, which must not run without the lock")
+        if not tenure.hold:
+            self._agent.stop()
+        tenure.release()
+        self._is_elected = self._agent.files.retire()
+        return Event.STOPPED

@@ -5,15 +5,19 @@
                                 has the lease and `until` in ms. An agent of raftd 0.1 keeps the
                                 same there for its own use, so the guard never blocks one.
 /run/raftd-elect/NAME.lease     The agent's lease and its times, for the next process.
+/run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent looks after the set.
 /etc/raftd/elected/NAME.set     A line for each unit: the fields of `Member`. From this, the
                                 generator in packaging/ makes the guards, also at boot.
+/etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
+                                with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 
-The last two are in /etc because generators run before a separate /var is mounted.
+The last ones are in /etc because generators run before a separate /var is mounted.
+raftctl.fence.files has those that the agent shares with the fence keeper.
 """
 
-# ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123, PTH208
+# ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123
 # pathlib would cost each agent 0.6 MB
 
 from __future__ import annotations
@@ -26,14 +30,22 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from raftctl.elect.unit import AGENT, TRIGGERS, elected_by
-from raftctl.elect.unit_set import ALIAS, Member
+from raftctl.elect.unit_set import ALIAS, NEEDS_A_PATH, Member
+from raftctl.fence.files import FenceFiles
 from raftctl.margins import Margins
+from raftctl.plain_files import names_in, numbers_in, overwrite, remove, text_of
 
 TOP = ""
 """All paths begin with this."""
 _UNIT_FILES = ("/etc/systemd/system", "/run/systemd/system", "/lib/systemd/system")
 _NAMES_A_UNIT = re.compile(r"^\s*(?:PartOf|Unit|Service)\s*=(.*)", re.MULTILINE)
 _ALIASES = re.compile(r"^\s*Alias\s*=(.*)", re.MULTILINE)
+_NEEDS_A_PATH = re.compile(
+    r"^\s*(?:RequiresMountsFor|(?:Working|Root|State|Cache|Logs)Directory)\s*=|\.mount\b",
+    re.MULTILINE,
+)
+_PROGRAMS = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
+_MAC = re.compile(r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}")
 _INVOCATION = "invocation:"
 
 
@@ -45,14 +57,11 @@ class Memory(NamedTuple):
     margins: Margins
 
 
-class Files:
+class Files(FenceFiles):
     """Methods that write raise OSError."""
 
     def __init__(self, name: str, top: str | None = None) -> None:
-        self._name = name
-        self._top = TOP if top is None else top
-        self._run = f"{self._top}/run/raftd-elect"
-        self._saved = f"{self._top}/etc/raftd/elected"
+        super().__init__(name, TOP if top is None else top)
         self._permit = f"{self._run}/{name}"
         self._hold = f"{self._saved}/{name}.hold"
 
@@ -62,48 +71,53 @@ class Files:
         lease, until, margins = memory
         stop_ms = -1 if margins.stop_s is None else margins.stop_s * 1000
         numbers = (lease, (until or 0) * 1000, margins.ttl_s * 1000, stop_ms)
-        _overwrite(f"{self._permit}.lease", b"%20d %20d %6d %6d" % numbers)
-        _overwrite(self._permit, b"%20d %20d" % numbers[:2] if permits else b"")
+        if margins.fences:
+            overwrite(f"{self._permit}.fenced", b"%20d" % lease)
+        overwrite(f"{self._permit}.lease", b"%20d %20d %6d %6d" % numbers)
+        overwrite(self._permit, b"%20d %20d" % numbers[:2] if permits else b"")
 
     def recall(self) -> Memory | None:
-        own, permit = _numbers(f"{self._permit}.lease"), _numbers(self._permit)
+        own, permit = numbers_in(f"{self._permit}.lease"), numbers_in(self._permit)
         if len(permit) == 2 and permit[:1] != own[:1]:  # an agent of 0.1 has written it
             return Memory(permit[0], permit[1] / 1000, Margins())
         if len(own) != 4:
             return None
-        margins = Margins(own[2] / 1000, None if own[3] < 0 else own[3] / 1000)
+        fences = numbers_in(f"{self._permit}.fenced") == own[:1]
+        margins = Margins(own[2] / 1000, None if own[3] < 0 else own[3] / 1000, fences)
         return Memory(own[0], own[1] / 1000 or None, margins)
 
     def permits(self) -> bool:
-        return len(_numbers(self._permit)) == 2
+        return len(numbers_in(self._permit)) == 2
 
     def register(self) -> None:
-        _overwrite(f"{self._permit}.agent", b"")
+        overwrite(f"{self._permit}.agent", b"")
 
     def is_registered(self) -> bool:
         return os.path.exists(f"{self._permit}.agent")
 
     def retire(self) -> bool:
         """The agent ends. Returns whether the unit is still elected on this host."""
-        _remove(f"{self._permit}.agent")
+        remove(f"{self._permit}.agent")
         if self.hold() is not None:
             return True
-        _remove(f"{self._permit}.lease")
+        remove(f"{self._permit}.lease")
+        remove(f"{self._permit}.fenced")
         if self._name in self.elected():
             return True
-        with suppress(OSError):  # the file means nothing without an agent
-            os.unlink(f"{self._saved}/{self._name}.set")
-        _overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
+        for suffix in ("set", "users"):
+            with suppress(OSError):  # the file means nothing without an agent
+                os.unlink(f"{self._saved}/{self._name}.{suffix}")
+        overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
         return False
 
     # ---- holds
 
     def hold(self) -> int | None:
-        return next(iter(_numbers(self._hold)), None)
+        return next(iter(numbers_in(self._hold)), None)
 
     def save_hold(self, lease: int | None) -> None:
         if lease is None:
-            _remove(self._hold)
+            remove(self._hold)
         else:
             self._replace(self._hold, f"{lease}\n", sync=True)
         with self._directory() as directory:
@@ -116,7 +130,7 @@ class Files:
         name = name or self._name
         if not os.path.exists(path := f"{self._saved}/{name}.set"):
             return [Member(name, "elected")]
-        rows = [line.split(" ") for line in _read(path).splitlines()]
+        rows = [line.split(" ") for line in text_of(path).splitlines()]
         return [Member(row[0], row[1], row[2] == "1", row[3]) for row in rows if len(row) == 4]
 
     def other_sets(self) -> dict[str, list[Member]]:
@@ -126,7 +140,7 @@ class Files:
         """Returns False, and saves nothing, if `others` are no longer the other sets."""
         path = f"{self._saved}/{self._name}.set"
         text = "".join(f"{m.name} {m.role} {m.starts:d} {m.group}\n" for m in members)
-        if text and text == _read(path):
+        if text and text == text_of(path):
             return True
         with self._directory() as directory:
             fcntl.flock(directory, fcntl.LOCK_EX)
@@ -135,27 +149,53 @@ class Files:
             self._replace(path, text, sync=False)  # a slow disk must not delay a holder
         return True
 
+    def save_users(self, users: dict[str, str]) -> None:
+        path = f"{self._saved}/{self._name}.users"
+        text = "".join(f"{unit} {guard}\n" for unit, guard in users.items())
+        if text != text_of(path):
+            self._replace(path, text, sync=False)
+
     def elected(self) -> set[str]:
         """The units whose agents are enabled, run or have a hold. The generator finds the same."""
-        found = {each[:-6] for each in _list(self._run) if each.endswith(".agent")}
-        found |= {each[:-5] for each in _list(self._saved) if each.endswith(".hold")}
+        found = {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
+        found |= {each[:-5] for each in names_in(self._saved) if each.endswith(".hold")}
         for directory in _UNIT_FILES[:2]:
-            for wants in _list(top := f"{self._top}{directory}"):
+            for wants in names_in(top := f"{self._top}{directory}"):
                 if wants.endswith((".wants", ".requires")):
-                    found.update(map(elected_by, filter(_is_agent, _list(f"{top}/{wants}"))))
+                    found.update(map(elected_by, filter(_is_agent, names_in(f"{top}/{wants}"))))
         return found
 
     def unregistered_agents(self) -> list[str]:
         """Other agents that run but have not registered."""
         names = {each: elected_by(each) for each in self.started() if _is_agent(each)}
-        known = {f"{self._name}.agent", *_list(self._run)}
+        known = {f"{self._name}.agent", *names_in(self._run)}
         return sorted(agent for agent, name in names.items() if f"{name}.agent" not in known)
+
+    # ---- what others have put on this host
+
+    def lacks(self, program: str, elsewhere: Sequence[str]) -> bool:
+        """Whether a unit's program is certainly missing. The directories `elsewhere` may have
+        another content when it starts."""
+        paths = [program] if program.startswith("/") else [f"{d}/{program}" for d in _PROGRAMS]
+        unknown = tuple(f"{each}/" for each in elsewhere)
+        if any(each.startswith(unknown) for each in paths):
+            return False
+        real = [os.path.realpath(each) for each in paths]
+        return not any(each.startswith(unknown) or os.path.exists(each) for each in real)
+
+    def rivals(self, ip: str) -> list[str]:
+        """The MAC addresses of other devices with a floating address: see raftctl.address.main."""
+        with suppress(OSError):  # the user raftd writes the file
+            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+            with open(os.open(f"{self._top}/run/raftd-address/{ip}", flags), "rb", 0) as file:
+                return _MAC.findall((file.read(180) or b"").decode(errors="replace"))
+        return []
 
     # ---- what systemd shows in files. This needs no process, so it can be asked often.
 
     def guarded(self) -> set[str]:
         top, guard = f"{self._top}/run/systemd/generator", f"zz-raftd-{self._name}.conf"
-        return {each[:-2] for each in _list(top) if os.path.exists(f"{top}/{each}/{guard}")}
+        return {each[:-2] for each in names_in(top) if os.path.exists(f"{top}/{each}/{guard}")}
 
     def generation(self) -> int:
         """This changes when systemd is reloaded."""
@@ -165,7 +205,7 @@ class Files:
 
     def started(self) -> set[str]:
         """The units that have run a process and have not stopped since."""
-        names = _list(f"{self._top}/run/systemd/units")
+        names = names_in(f"{self._top}/run/systemd/units")
         return {each.removeprefix(_INVOCATION) for each in names if each.startswith(_INVOCATION)}
 
     def invocation(self, unit: str) -> str:
@@ -178,16 +218,18 @@ class Files:
         """For each unit, those that may be its parts or triggers. systemd has the last word."""
         found: dict[str, set[str]] = {}
         for directory in _UNIT_FILES:
-            for entry in _list(top := f"{self._top}{directory}"):
+            for entry in names_in(top := f"{self._top}{directory}"):
                 unit, path = entry.removesuffix(".d"), f"{top}/{entry}"
                 if not unit.endswith((".service", *TRIGGERS)):
                     continue
-                paths = [path] if unit == entry else [f"{path}/{each}" for each in _list(path)]
-                text = "\n".join(map(_read, paths))
+                paths = [path] if unit == entry else [f"{path}/{each}" for each in names_in(path)]
+                text = "\n".join(map(text_of, paths))
                 named = " ".join(_NAMES_A_UNIT.findall(text)).split()
                 named += [ALIAS + each for each in " ".join(_ALIASES.findall(text)).split()]
                 if unit.endswith(TRIGGERS):
                     named.append(f"{unit.rpartition('.')[0]}.service")
+                if _NEEDS_A_PATH.search(text):
+                    named.append(NEEDS_A_PATH)
                 for each in named:
                     found.setdefault(each, set()).add(unit)
         return found
@@ -215,35 +257,3 @@ class Files:
 
 def _is_agent(unit: str) -> bool:
     return unit.startswith(AGENT) and unit.endswith(".service")
-
-
-def _overwrite(path: str, data: bytes) -> None:
-    """In place, so that the file is never empty in between."""
-    file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
-    try:
-        os.ftruncate(file, os.write(file, data))
-    finally:
-        os.close(file)
-
-
-def _read(path: str) -> str:
-    with suppress(OSError), open(path, errors="replace") as file:
-        return file.read()
-    return ""
-
-
-def _numbers(path: str) -> list[int]:
-    with suppress(ValueError):
-        return [int(word) for word in _read(path).split()]
-    return []
-
-
-def _list(directory: str) -> list[str]:
-    with suppress(OSError):
-        return os.listdir(directory)
-    return []
-
-
-def _remove(path: str) -> None:
-    with suppress(FileNotFoundError):
-        os.unlink(path)

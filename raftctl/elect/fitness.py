@@ -7,7 +7,7 @@ the set would have to stop where it works. So time alone does not end this.
 
 from __future__ import annotations
 
-from raftctl.elect.candidates import BROKEN, WAITS
+from raftd.workloads.services import BROKEN, WAITS
 
 LONGEST_REST_S = 60.0
 SHORT_S = 10.0
@@ -17,17 +17,23 @@ GOOD_S = 300.0
 
 
 class Fitness:
+    """The host does not start the set before `rests_until`."""
+
     def __init__(self) -> None:
         self.rest_s = 0.0
         self.rests_until = 0.0
-        self.is_broken = False
+        self._is_broken = False
         self._failure = ""
         self._count = 0
 
     def state(self, now: float) -> str:
         if now < self.rests_until:
             return self._failure
-        return f"{BROKEN}{self._failure}" if self.is_broken else WAITS
+        return f"{BROKEN}{self._failure}" if self._is_broken else WAITS
+
+    def pardon(self) -> None:
+        """The host gets another try."""
+        self._is_broken = False
 
     def forget(self) -> None:
         self.rest_s, self._count = 0.0, 0
@@ -37,6 +43,6 @@ class Fitness:
             self.forget()
         self._count += 1
         self._failure = failure
-        self.is_broken = up_since is None or self._count >= (2 if now < up_since + SHORT_S else 3)
+        self._is_broken = up_since is None or self._count >= (2 if now < up_since + SHORT_S else 3)
         self.rest_s = min(max(1.0, self.rest_s * 2), LONGEST_REST_S)
         self.rests_until = now + self.rest_s

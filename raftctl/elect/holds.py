@@ -18,13 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftctl.elect import records
-from raftctl.elect.candidates import HELD_SILENT
-from raftctl.elect.files import Files
-from raftctl.elect.queue import Place, Queue, key_of
-from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, TAKEN, Hold
+from raftctl.elect.queue import Place, Queue
 from raftctl.elect.tenure import Tenure
 from raftd.client.values import Compare, Delete, Item, Put
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS, place_of
+from raftd.workloads.services import ASKED, HELD_SILENT, RESUMING, SAVED, TAKEN, Hold
 
 TTL_S = 3650 * 86_400
 
@@ -32,10 +31,9 @@ TTL_S = 3650 * 86_400
 class Holding:
     """`lease` is that of a hold for this host, in any step, or 0."""
 
-    def __init__(self, queue: Queue, tenure: Tenure, files: Files) -> None:
+    def __init__(self, queue: Queue, tenure: Tenure) -> None:
         self._queue = queue
         self._tenure = tenure
-        self._files = files
         self._key = f"{HOLDS}{queue.unit}"
         self._confirmed: tuple[Item, Sequence[str]] | None = None
         self._granted: dict[Item, int] = {}
@@ -46,17 +44,19 @@ class Holding:
         """Take the next step. `further` are the set's other locks. Raises CallFailed, OSError."""
         queue, tenure = self._queue, self._tenure
         item = queue.get(self._key)
-        if (item, further) == self._confirmed if tenure.hold else item is None:
-            return
-        if not tenure.hold and not self._concerns(place, item):
+        if tenure.hold:
+            has_news = (item, further) != self._confirmed
+        else:
+            has_news = item is not None and self._concerns(place, item)
+        if not has_news:
             return
         item = queue.get(self._key, stale=False)
-        hold = records.decode(Hold(), item.value if item else "")
+        hold = services.decode(Hold(), item.value if item else "")
         is_own = hold.node == queue.own(place).node
         self.lease = hold.lease if is_own else 0
         if tenure.hold not in {None, self.lease}:  # it was ended by force
             tenure.end_in(0)
-            self._save(None)
+            self._tenure.save_hold(None)
             tenure.renew()
         if item is None or item.lease != hold.lease:
             return
@@ -68,8 +68,8 @@ class Holding:
         elif is_own:
             self._keep(place, further, item, hold)
 
-    def _concerns(self, place: Place, item: Item | None) -> bool:
-        node = records.decode(Hold(), item.value if item else "").node
+    def _concerns(self, place: Place, item: Item) -> bool:
+        node = services.decode(Hold(), item.value).node
         return self._tenure.has_lock or node == self._queue.own(place).node
 
     def _take(self, item: Item, hold: Hold) -> bool:
@@ -81,7 +81,7 @@ class Holding:
         if item not in self._granted:
             self._granted = {item: queue.grant(TTL_S)}
         lease = self._granted[item]
-        key = Put(key_of(queue.unit, lease), HELD_SILENT, lease=lease)
+        key = Put(place_of(queue.unit, lease), HELD_SILENT, lease=lease)
         if not self._step(item, hold._replace(step=TAKEN, lease=lease), key):
             now = queue.get(self._key, stale=False)  # an earlier attempt may have arrived
             if now is None or now.lease != lease:
@@ -93,7 +93,7 @@ class Holding:
         if not self._close_ranks(place.lease, hold.lease, further) and not self._tenure.hold:
             self._queue.revoke(hold.lease)  # another host has got a lock before the hold
             return
-        self._save(hold.lease)
+        self._tenure.save_hold(hold.lease)
         self._tenure.permit()
         if hold.step == TAKEN:
             self._step(item, hold._replace(step=SAVED))
@@ -104,13 +104,13 @@ class Holding:
         queue.claim(place.lease, further)
         if self._close_ranks(self.lease, place.lease, further):
             place.check()
-            tenure.has_lock = True
-            tenure.permit()
+            tenure.inherit()
         elif tenure.may_run:  # stop first
             tenure.end_in(0)
-            self._save(None)
+            tenure.save_hold(None)
             return
-        self._save(None)
+        else:
+            tenure.save_hold(None)
         queue.revoke(self.lease)
 
     def _close_ranks(self, holder: int, heir: int, further: Sequence[str]) -> bool:
@@ -121,21 +121,14 @@ class Holding:
             if heir not in leases or leases[0] not in {holder, heir}:
                 is_next = False
             elif between := leases[1 : leases.index(heir)]:
-                still_wait = [Compare(key_of(unit, holder), ">", created=0)]
-                deletes = [Delete(key_of(unit, each)) for each in between]
+                still_wait = [Compare(place_of(unit, holder), ">", created=0)]
+                deletes = [Delete(place_of(unit, each)) for each in between]
                 is_next &= self._queue.write(*deletes, only_if=still_wait)
         return is_next
 
     def _step(self, item: Item, hold: Hold, *more: Put) -> bool:
-        put = Put(item.key, records.encode(hold), lease=hold.lease)
+        put = Put(item.key, services.encode(hold), lease=hold.lease)
         return self._queue.write(put, *more, only_if=_unchanged(item))
-
-    def _save(self, lease: int | None) -> None:
-        if lease != self._tenure.hold or lease != self._files.hold():
-            self._tenure.hold = lease or self._tenure.hold  # so the disk may take its time
-            self._tenure.feed()
-            self._files.save_hold(lease)
-            self._tenure.hold = lease
 
 
 def _unchanged(item: Item) -> list[Compare]:

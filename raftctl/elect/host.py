@@ -1,22 +1,23 @@
 """`Host`: the clock, signals, child processes and control groups. Only `pause` waits."""
 
-# ruff: noqa: PTH110, PTH112, PTH123 - pathlib would cost each agent 0.6 MB
-
 from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 from raftctl import notify as systemd
-from raftctl.elect.unit import ADDRESS, Unit, read, show
+from raftctl.elect.processes import Escaped, Groups, users_of
+from raftctl.elect.settings import load
+from raftctl.elect.unit import ADDRESS, Unit, read, show, unescaped
 from raftctl.failure import Failure
 from raftd.client.leases import boot_time
 
 WATCHDOG_S = 8.0
 """WatchdogSec= of raftd-elect@.service."""
 _STOP = {signal.SIGTERM, signal.SIGINT}
+_FENCED_NICENESS = -15
 _MOST_BYTES = 1 << 24
 _killed: list[int] = []
 """Children that have not been reaped. One that waits for a disk may take long to end."""
@@ -30,7 +31,7 @@ class Command:
         self.status: int | None = None
         self.problem = ""
         self._pid = 0
-        self._output = os.memfd_create("output")  # a pipe could fill up
+        self._output = _file_in_memory()  # a pipe could fill up
         try:
             self._pid = self._fork(work) if callable(work) else self._spawn(work)
         except OSError as error:
@@ -54,6 +55,7 @@ class Command:
         status = 1
         try:
             os.setsid()
+            os.nice(max(0, -os.nice(0)))  # a check is in no hurry
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
@@ -90,6 +92,12 @@ class Command:
         return data.decode(errors="replace")
 
 
+def _file_in_memory() -> int:
+    if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
+        return os.memfd_create("output")
+    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
+
+
 def ask(names: Sequence[str]) -> list[Unit]:
     """For commands that have no deadline. Raises Failure."""
     command = Command(show(*names))
@@ -116,10 +124,17 @@ class Host:
         self._watchdog_s = 0.0
         self._told = ""
         self._killers: dict[str, Command] = {}
-        hybrid = "/sys/fs/cgroup/unified"
-        self._groups = hybrid if os.path.isdir(hybrid) else "/sys/fs/cgroup"
+        self._groups = Groups()
+        self._escaped: dict[str, Escaped] = {}
 
     now = staticmethod(boot_time)
+    users_of = staticmethod(users_of)
+    settings = staticmethod(load)
+
+    def hurry(self) -> None:
+        """On a busy host, the agent must still confirm a stop before the watchdog resets it."""
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, 0, _FENCED_NICENESS)
 
     def pause(self, seconds: float) -> None:
         """Sleep, but only until a command ends or SIGTERM arrives."""
@@ -159,28 +174,33 @@ class Host:
 
     def processes(self, group: str) -> list[int]:
         """Those in a control group and below it."""
-        found: list[int] = []
-        for directory, _, _ in os.walk(f"{self._groups}{group}") if group else ():
-            with suppress(OSError), open(f"{directory}/cgroup.procs") as file:
-                found += [pid for pid in map(int, file) if pid]
-        return found
+        return self._groups.processes(group)
 
-    def is_empty(self, group: str) -> bool:
-        """True only if it is certain that a control group has no processes."""
-        return self._can_see(group) and not self.processes(group)
+    def escaped(self, unit: str, group: str, named: Sequence[int] = ()) -> list[int]:
+        """The unit's processes outside its group. Ask regularly, or orphans are not found."""
+        if unit not in self._escaped:
+            self._escaped[unit] = Escaped(self._groups)
+        return self._escaped[unit].find(group, named)
 
-    def _can_see(self, group: str) -> bool:
-        return bool(group) and os.path.exists(f"{self._groups}/cgroup.controllers")
+    def forget(self, kept: Collection[str]) -> None:
+        """Follow the processes of no other units any more."""
+        self._escaped = {unit: each for unit, each in self._escaped.items() if unit in kept}
+
+    def is_empty(self, unit: str, group: str) -> bool:
+        """True only if it is certain that a unit has no processes."""
+        return self._groups.can_see(group) and not (
+            self.processes(group) or self.escaped(unit, group)
+        )
 
     def kill(self, unit: str, group: str) -> None:
         """Kill all processes of a unit. If its control group is known, this works even if systemd
         hangs."""
-        if self._can_see(group):
+        _signal(self.escaped(unit, group), signal.SIGKILL)
+        if self._groups.can_see(group):
             try:
-                with open(f"{self._groups}{group}/cgroup.kill", "w") as file:
-                    file.write("1")
-            except OSError:  # before Linux 5.14
-                self._signal(group, signal.SIGKILL)
+                self._groups.kill(group)
+            except OSError:
+                _signal(self.processes(group), signal.SIGKILL)
             return
         if unit in self._killers and self._killers[unit].has_ended():
             self._killers.pop(unit).close()
@@ -189,16 +209,14 @@ class Host:
 
     def remove_address(self, unit: str, group: str) -> None:
         """Without systemd. An address would outlive its process if that were only killed."""
-        self._signal(group, signal.SIGTERM)  # or it would add the address again
-        name = unit.removeprefix(ADDRESS).removesuffix(".service")
-        address_program()(
-            ["remove", name.replace("-", "/").encode().decode("unicode_escape", "replace")]
-        )
+        _signal(self.processes(group), signal.SIGTERM)  # or it would add the address again
+        address_program()(["remove", unescaped(unit.removeprefix(ADDRESS))])
 
-    def _signal(self, group: str, number: int) -> None:
-        for pid in self.processes(group):
-            with suppress(ProcessLookupError):
-                os.kill(pid, number)
+
+def _signal(pids: Sequence[int], number: int) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
 
 
 def _notify(message: str) -> None:

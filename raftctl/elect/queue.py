@@ -10,38 +10,30 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from raftctl.elect import records
-from raftctl.elect.candidates import (
-    DRAINED,
-    HELD_SILENT,
-    MOVES,
-    PART,
-    RUNS,
-    UNITS,
-    WAITS,
-    Candidate,
-    by_unit,
-    choose,
-)
-from raftctl.elect.records import SERVICES, Move
 from raftctl.margins import Margins
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
-from raftd.client.calls import Call, Wish, wire
+from raftd.client.calls import Call, Parameters, Wish, wire
 from raftd.client.locks import AsyncLock
-from raftd.client.pool import Pool
-from raftd.client.protocol import LEASES
+from raftd.client.pool import Network, Pool
+from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Item, Put, Txn
 from raftd.errors import NoQuorum
+from raftd.workloads import preferences, services
+from raftd.workloads.keys import DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, UNITS, place_of
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import PART, RUNS, WAITS, Candidate, Move, by_unit
 
 T = TypeVar("T")
 
 TIMEOUT_S = 2.0
 
 
-def key_of(unit: str, lease: int) -> str:
-    """A place in the queue for a unit's lock is this key, with the lease."""
-    return f"{UNITS}{unit}/{lease:x}"
+class _Hurried(Call[T]):
+    """A call for which the node waits only a moment for other members."""
+
+    def within(self, seconds: float | None) -> Parameters:
+        return super().within(min(seconds or TIMEOUT_S, 0.05))
 
 
 class Place:
@@ -80,9 +72,11 @@ class Place:
 class Queue:
     """All methods raise CallFailed. `patience` returns the seconds that the next call may take."""
 
-    def __init__(self, unit: str, node: str | None, socket: str | None) -> None:
+    def __init__(
+        self, unit: str, node: str | None, socket: str | None, network: Network | None = None
+    ) -> None:
         # Each call has its own time limit. With one here, `acquire` would wait for longer.
-        self._pool = Pool(BlockingNetwork(), socket, node, 0.01)
+        self._pool = Pool(network or BlockingNetwork(), socket, node, 0.01)
         self.unit = unit
         self.patience: Callable[[], float] = lambda: TIMEOUT_S
 
@@ -112,6 +106,16 @@ class Queue:
         items = self._do(calls.keys(DRAINED, stale=True)).items
         return {item.key.removeprefix(DRAINED) for item in items}
 
+    def member_hosts(self) -> dict[str, str]:
+        """For the host name or IP address of each member, the name of the member."""
+
+        def read(reply: Parameters) -> dict[str, str]:
+            urls = {each["address"]: each["name"] for each in reply["status"]["members"]}
+            hosts = {url.partition("tcp://")[2].rpartition(":")[0]: urls[url] for url in urls}
+            return {host.strip("[]"): name for host, name in hosts.items() if host}
+
+        return self._do(_Hurried(f"{NODE}.GetStatus", {}, read))
+
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         return self._do(calls.txn(Txn(only_if, operations))).succeeded
 
@@ -135,7 +139,7 @@ class Queue:
     def say(self, place: Place, state: str) -> None:
         """Tell the other hosts a new state, and since when that is so."""
         if self.own(place).state != state:
-            key = key_of(self.unit, place.lease)
+            key = place_of(self.unit, place.lease)
             self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
         place.state = state
 
@@ -147,19 +151,31 @@ class Queue:
         """Delete it, unless there is a new one."""
         self.write(Delete(wish.key), only_if=[Compare(wish.key, modified=wish.modified)])
 
-    def better(self, place: Place, wish: Item | None) -> tuple[str, str] | None:
+    def preference(self) -> Preference:
+        item = self.get(f"{PREFERENCES}{self.unit}")
+        return preferences.decode(item.value if item else "")
+
+    def order(self) -> tuple[str, ...]:
+        """The nodes that come first for a set that has not started."""
+        holder, service = self.get(f"{HOLDERS}{self.unit}"), self.get(f"{SERVICES}{self.unit}")
+        return preferences.order(self.preference(), preferences.last_holder(holder, service))
+
+    def better(
+        self, place: Place, wish: Item | None, order: Sequence[str] = ()
+    ) -> tuple[str, str] | None:
         """The node that should run the unit instead of this one, which has the lock, and why."""
         drained = self.drained()
-        if wish is None and not drained and place.state in {WAITS, RUNS}:
+        if wish is None and not drained and not order and place.state in {WAITS, RUNS}:
             return None
         wanted = None if wish is None else wish.value.decode(errors="replace")
-        found = [each for each in self.candidates() if each.state != HELD_SILENT]
-        chosen = choose(found, wanted, drained)
+        found = self.candidates()
+        chosen = services.better(found, wanted, drained, order)
         if chosen is None or chosen.lease == place.lease:
             return None
-        if chosen.node == wanted:
-            return chosen.node, "an administrator has moved it"
-        return chosen.node, place.state if found[0].has_failed else "its node is drained"
+        if wish is not None and chosen.node == wanted:
+            return chosen.node, services.RETURNED if wish.lease else services.WAS_MOVED
+        has_failed = any(each.lease == place.lease and each.has_failed for each in found)
+        return chosen.node, place.state if has_failed else services.WAS_DRAINED
 
     # ---- the locks of the other units in the set
 
@@ -176,19 +192,23 @@ class Queue:
             if len(ahead) == len(units):
                 return ahead
             state = f"{PART}{self.unit}"
-            self.write(*(Put(key_of(unit, lease), state, lease=lease) for unit in units))
+            self.write(*(Put(place_of(unit, lease), state, lease=lease) for unit in units))
         raise NoQuorum("this host is not in all queues yet")
 
     def unclaim(self, lease: int, units: Sequence[str]) -> None:
-        self.write(*(Delete(key_of(unit, lease)) for unit in units))
+        self.write(*(Delete(place_of(unit, lease)) for unit in units))
 
     # ---- why the unit has moved
 
+    def record_holder(self, place: Place) -> None:
+        holds = Compare(place_of(self.unit, place.lease), ">", created=0)
+        self.write(Put(f"{HOLDERS}{self.unit}", self.own(place).node), only_if=[holds])
+
     def record_start(self, place: Place) -> None:
         node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
-        last = records.decode(Move(reason="first start"), item.value if item else "")
+        last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
         if last.node and last.node != node:
-            self._record(Move(node, last.node, "it lost the lock without recording why"))
+            self._record(Move(node, last.node, services.UNRECORDED))
         elif not last.node:
             self._record(last._replace(node=node))
 
@@ -198,8 +218,8 @@ class Queue:
     def drop_record(self) -> None:
         """If no host is left that may run the unit."""
         if not self.candidates():
-            self.write(Delete(f"{SERVICES}{self.unit}"))
+            self.write(Delete(f"{SERVICES}{self.unit}"), Delete(f"{HOLDERS}{self.unit}"))
 
     def _record(self, move: Move) -> None:
-        value = records.encode(move._replace(time_ms=int(time.time() * 1000)))
+        value = services.encode(move._replace(time_ms=int(time.time() * 1000)))
         self.write(Put(f"{SERVICES}{self.unit}", value))

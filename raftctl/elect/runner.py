@@ -1,26 +1,21 @@
-"""`Runner`: finds, guards, starts, watches and stops the set on this host.
-
-systemd may take any time to answer. So each method that asks it takes a function `wait`, calls that
-again and again meanwhile, and lets its exceptions pass.
-"""
+"""`Runner`: finds, guards, starts, watches and stops the set on this host."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from raftctl.elect.admission import Sets, Verdict, judge, unsaved_sets
 from raftctl.elect.files import Files
 from raftctl.elect.host import Host, address_program
-from raftctl.elect.unit import ADDRESS, Unit, read, show
-from raftctl.elect.unit_set import Graph, Member, further_locks
+from raftctl.elect.stop_order import deadlocked
+from raftctl.elect.systemctl import CHANGING_S, Systemctl, Wait
+from raftctl.elect.unit import ADDRESS, Unit
+from raftctl.elect.unit_set import Graph, Member, comparable, further_locks, mount_users
 
-Wait = Callable[[], None]
-
-CHANGING_S = 0.5
-"""How often systemd is asked while a unit starts or stops."""
 UNSEEN_S = 5.0
-"""And how often if a unit has no process, so that no file shows its end."""
+"""How often systemd is asked otherwise. No file shows a stop that hangs, or the end of a target."""
+FOLLOW_S = 2.0
+"""How often the agent looks for processes that have left their control group."""
 HELPER_S = 2.0
 """A part that ends cleanly so soon after the start, while the elected service has processes of its
 own, has only done some work for it."""
@@ -29,14 +24,21 @@ own, has only done some work for it."""
 class Runner:
     """`units` is what systemd has last said about the `members`."""
 
-    def __init__(self, name: str, host: Host, files: Files) -> None:
+    def __init__(self, name: str, host: Host, files: Files, *, fences: bool) -> None:
+        self._fences = fences
         self._name = name
         self._host = host
         self._files = files
+        self._systemctl = Systemctl(host)
         self.members = files.members()
         self.further_locks = further_locks(self.members)
         self.units: dict[str, Unit] = {}
-        self._generation: int | None = None
+        self.comparable: list[str] = []
+        """The set, for other hosts to compare with theirs."""
+        self.generation: int | None = None
+        """Of systemd's unit files, when the set was found."""
+        self._guards: set[str] = set()
+        self._follow_at = 0.0
         self._hints: dict[str, set[str]] = {}
         self._started: set[str] = set()
         self._invocations: list[str] = []
@@ -59,39 +61,45 @@ class Runner:
         new, self._started = started - self._started - self.units.keys(), started
         templates = {each for m in self.members for each in self._hints.get(m.name, ())}
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
-            self._generation = None
+            self.generation = None
         has_left = any(self.units[each.name].has_ended for each in self._former)
-        return has_left or self._files.generation() != self._generation
+        return has_left or self._files.generation() != self.generation
 
     def refresh(self, wait: Wait) -> Verdict:
         """Find the members, and guard them."""
         files, is_first = self._files, not self.units
-        if (generation := files.generation()) != self._generation:
+        if (generation := files.generation()) != self.generation:
             self._hints = files.hints()
-        graph = Graph(lambda names: self._ask(names, wait), self._hints)
+        graph = self.graph(wait, self._hints)
         graph.load([self._name, *(each.name for each in self.members)])
         while True:
             saved = files.other_sets()
             others = {**saved, **unsaved_sets(graph, files)}
-            verdict = judge(graph, self._name, others)
+            verdict = judge(graph, self._name, others, fences=self._fences)
             members, former = verdict.members, []
             if not is_first:
                 members = members or files.members()
                 former = self._still_running(members, graph, others)
             members = members + former
-            if self._save(members, saved):
+            users = mount_users(graph, members)
+            if self._save(members, saved, users):
                 break
+        self.comparable = comparable(graph, members)
         names = {each.name for each in members}
         if is_first:
             members = [*members, *verdict.strays]
         if any(each.name.startswith(ADDRESS) for each in members):
             address_program()  # there is no time to load it when the lease ends
+        units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
         self.members, self.further_locks = members, further_locks(members)
-        has_changed = is_first or names != self.units.keys()
-        self.units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
-        self._generation, self._ask_at, self._former = generation, 0.0, former
-        if has_changed and names != files.guarded():
-            self._do(wait, "daemon-reload")
+        guards = names.union(users)
+        has_changed = is_first or guards != self._guards
+        self._guards = guards
+        self._take(units)
+        self._host.forget(self.units)
+        self.generation, self._ask_at, self._former = generation, 0.0, former
+        if has_changed and guards != files.guarded():
+            self._systemctl.do(wait, "daemon-reload")
         return verdict
 
     def _still_running(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
@@ -100,9 +108,12 @@ class Runner:
         former = [m for m in self.members if m.role == "address" and m.name not in known]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
 
-    def _save(self, members: list[Member], others: dict[str, list[Member]]) -> bool:
+    def _save(
+        self, members: list[Member], others: dict[str, list[Member]], users: dict[str, str]
+    ) -> bool:
         try:
             self._files.register()
+            self._files.save_users(users)
             return self._files.save(members, others)
         except OSError as error:
             self._host.log(f"cannot save the set, so its guards may be outdated: {error}")
@@ -118,6 +129,18 @@ class Runner:
     def is_up(self) -> bool:
         needed = [self.units[each.name] for each in self.members if self._must_run(each)]
         return self.root.is_active and all(unit.is_active for unit in needed)
+
+    @property
+    def is_changing(self) -> bool:
+        """A unit that must run is starting or stopping, or waits for its restart."""
+        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
+        return any(not unit.is_active and not unit.has_ended for unit in needed)
+
+    @property
+    def unstarted(self) -> list[str]:
+        """Those that have joined the running set. A reload of systemd starts nothing."""
+        needed = [each.name for each in self.members if self._must_run(each)]
+        return [n for n in needed if self.units[n].has_ended and n not in self._was_active]
 
     def left(self) -> list[str]:
         """The members that have not stopped, or have left processes behind."""
@@ -139,7 +162,7 @@ class Runner:
             names = [name for name in needed if self.units[name].has_ended]
         self._ask_at = 0.0
         if names:
-            self._do(wait, "start", "--", *names)
+            self._systemctl.do(wait, "start", "--", *names)
         self._started_at = self._host.now()
 
     def _pulls(self, member: Member) -> tuple[str, ...]:
@@ -147,6 +170,10 @@ class Runner:
 
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
         """Bring `units` up to date. Returns True if a unit that must run was started or stopped."""
+        if self._host.now() >= self._follow_at:
+            self._follow_at = self._host.now() + FOLLOW_S
+            for each in self.members:
+                self._host.escaped(each.name, each.group)
         invocations = [self._files.invocation(each.name) for each in self.members]
         gone = [name for name in self.units if name in self._daemons and self._is_empty(name)]
         asks |= any(self.units[name].is_active for name in gone)
@@ -155,21 +182,13 @@ class Runner:
         before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
         self._update(wait)
         self._watch_daemons(gone)
-        if is_early and self._host.processes(self.root.group):
+        if is_early and self._has_processes(self._name, self.root.group):
             parts = [each.name for each in self.members if each.role == "part"]
             self._helpers.update(name for name in parts if self.units[name].state == "inactive")
-        self._invocations, pause_s = invocations, math.inf
-        for each, invocation in zip(self.members, invocations, strict=True):
-            unit = self.units[each.name]
-            if not unit.is_active and not unit.has_ended and self._must_run(each):
-                pause_s = CHANGING_S
-            elif not unit.has_ended and not invocation:
-                pause_s = min(pause_s, UNSEEN_S)
-            if unit.is_active:
-                self._was_active.add(each.name)
-            if unit.state != "failed":
-                self._was_sound.add(each.name)
-        self._ask_at = self._host.now() + pause_s
+        self._invocations = invocations
+        self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
+        self._was_sound.update(name for name, unit in self.units.items() if unit.state != "failed")
+        self._ask_at = self._host.now() + (CHANGING_S if self.is_changing else UNSEEN_S)
         needed = [each.name for each in self.members if self._must_run(each)]
         return any(before[name].since != self.units[name].since for name in needed)
 
@@ -186,7 +205,7 @@ class Runner:
                     self.units[name] = unit._replace(state="failed", result="no process is left")
 
     def _is_empty(self, name: str) -> bool:
-        return self._host.is_empty(self.units[name].group)
+        return self._host.is_empty(name, self.units[name].group)
 
     def failure(self, *, was_up: bool) -> str | None:
         """How the set has ended, if it has. A failed part comes first: it may be the cause."""
@@ -217,21 +236,52 @@ class Runner:
     def stop(self, wait: Wait) -> list[str]:
         """One attempt. Returns `left()`. Mounts go last, when no process of the set uses them."""
         self._stop([each for each in self.members if each.role != "mount"], wait)
-        # By now another unit may need a mount, or a socket may have a service for each connection.
-        if self.is_outdated() or any(m.name.endswith((".mount", ".socket")) for m in self.members):
+        if self.is_outdated() or any(map(self._may_change_the_set, self.members)):
             self.refresh(wait)
         rest = [each for each in self.members if self._is_left(each)]
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
         return self.left()
 
+    def _may_change_the_set(self, member: Member) -> bool:
+        """By now another unit may need a mount, or a socket may have a service for each connection.
+        Finding the set again takes many calls of systemctl, while the lease may be running out."""
+        if member.name.endswith(".mount"):
+            unit = self.units[member.name]
+            users = {*unit.pulled_by, *unit.triggers} - {each.name for each in self.members}
+            return bool(users) and not self._fences
+        return member.name.endswith(".socket")
+
     def _stop(self, members: Sequence[Member], wait: Wait) -> None:
         if not members:
             return
-        self._do(wait, "stop", "--", *(each.name for each in members))
+        look_at = self._host.now() + CHANGING_S
+        knows_processes = not self.root.has_ended  # a start was interrupted otherwise
+
+        def look_meanwhile() -> None:
+            nonlocal look_at, knows_processes
+            wait()
+            if self._host.now() >= look_at and (self._host.must_end or not knows_processes):
+                self._unblock(wait)
+                look_at, knows_processes = self._host.now() + CHANGING_S, True
+
+        self._systemctl.do(look_meanwhile, "stop", "--", *(each.name for each in members))
         self._update(wait)
+        self._kill_leftovers(members)
+
+    def _unblock(self, wait: Wait) -> None:
+        """Only while the agent ends can a stop job wait for it."""
+        self._update(wait)
+        graph = self.graph(wait)
+        graph.units.update(self.units)
+        if names := deadlocked(graph, self.units):
+            self._kill_leftovers(self.members)
+            words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
+            self._systemctl.do(wait, *words)
+
+    def _kill_leftovers(self, members: Sequence[Member]) -> None:
         for each in members:
-            if self.units[each.name].has_ended and self._host.processes(each.group):
+            if self.units[each.name].has_ended and self._has_processes(each.name, each.group):
                 self._host.tell(f"kills the processes that {each.name} has left behind")
                 self._host.kill(each.name, each.group)
 
@@ -251,29 +301,22 @@ class Runner:
                 self._host.remove_address(each.name, each.group)
 
     def _is_left(self, member: Member) -> bool:
-        return not self.units[member.name].has_ended or bool(self._host.processes(member.group))
+        has_ended = self.units[member.name].has_ended
+        return not has_ended or self._has_processes(member.name, member.group)
+
+    def _has_processes(self, name: str, group: str) -> bool:
+        return bool(self._host.processes(group) or self._host.escaped(name, group))
 
     # ---- systemd
 
+    def graph(self, wait: Wait, hints: Mapping[str, Collection[str]] | None = None) -> Graph:
+        return Graph(lambda names: self._systemctl.ask(names, wait), hints or {})
+
     def _update(self, wait: Wait) -> None:
         names = [each.name for each in self.members] or [self._name]
-        self.units = dict(zip(names, self._ask(names, wait), strict=True))
+        self._take(dict(zip(names, self._systemctl.ask(names, wait), strict=True)))
 
-    def _ask(self, names: Sequence[str], wait: Wait) -> list[Unit]:
-        while True:
-            found = read(self._do(wait, *show(*names)))
-            if len(found) == len(names) and found[-1].state:
-                return found
-            again = self._host.now() + CHANGING_S
-            while self._host.now() < again:
-                wait()
-
-    def _do(self, wait: Wait, *words: str) -> str:
-        """Run a systemctl, and return its output."""
-        command = self._host.begin(*words)
-        try:
-            while not command.has_ended():
-                wait()
-        finally:
-            output = command.close()
-        return output
+    def _take(self, units: dict[str, Unit]) -> None:
+        self.units = units
+        for each in self.members:
+            self._host.escaped(each.name, each.group, units[each.name].pids)

@@ -1,84 +1,95 @@
-"""`Service`: one turn of a host with the lock. `run` ends only by raising `Leave` or `Held`."""
+"""`Service`: one turn of a host with the lock, from CLAIMING to RESTARTING (states.py).
+
+Each method for a state returns its event, or raises Interrupt.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import NoReturn
 
 from raftctl.elect.agent import LOOK_S, Agent
-from raftctl.elect.candidates import AILING, BLOCKED, PART, RUNS, UNFIT, WAITS
 from raftctl.elect.fitness import SHORT_S
 from raftctl.elect.queue import Place
+from raftctl.elect.states import FAILURES, Event, Interrupt, State
 from raftd.errors import CallFailed
+from raftd.workloads.services import (
+    AGENT_STOPPED,
+    AILING,
+    BLOCKED,
+    KEEPER_STOPPED,
+    PART,
+    RUNS,
+    UNFIT,
+    WAITS,
+)
 
-
-class Leave(Exception):
-    """This host must stop the set and release the lock. `reason` is for the record of the move. A
-    set that `hangs` gets only its stop time."""
-
-    def __init__(
-        self, sentence: str, reason: str = "", *, has_failed: bool = False, hangs: bool = False
-    ) -> None:
-        super().__init__(sentence)
-        self.reason = reason
-        self.has_failed = has_failed
-        self.hangs = hangs
-
-
-class Held(Exception):
-    """A hold has begun or ended. The set stays as it is."""
+RECORD_S = 5.0
+"""If the last holder cannot be recorded for so long, the set starts without that."""
+STEADY_S = 5.0
+"""A restart is over when the set has been up so long. So a crash loop is one long restart."""
 
 
 class Service:
-    def __init__(self, agent: Agent, place: Place) -> None:
+    """The turn begins with `claim`, and ends with `record`."""
+
+    def __init__(self, agent: Agent) -> None:
         self._agent = agent
         self._name = agent.name
         self._host = agent.host
-        self._place = place
-        self._state = ""
-        """Empty until this host is about to start the set."""
+        self._standing = ""
+        """What the queue should say, if not the agent's own standing."""
         self._claimed: tuple[str, ...] | None = ()
+        """The further locks that this host has. None while it waits for some."""
         self._look_at = 0.0
+        self._heeds_rank = True
+        """Preferences and the last holder count only until the start, and not against a wish."""
+        self._was_up = False
+        """All units have been active together, whatever the check said."""
+        self._unsteady_at = 0.0
+        """When a unit was last seen to start or stop, or the check had not passed."""
         self._up_since: float | None = None
         self._is_recorded = False
 
-    def run(self) -> NoReturn:
-        agent = self._agent
-        self._look()
-        while not (self._is_fit() and self._claim()):
-            self._tick()
-            agent.refresh(self._tick)
-        agent.fitness.is_broken = False
-        self._state = agent.state
-        self._check_lease()
-        agent.tenure.permit()
-        if self._state != RUNS:
-            self._host.tell(f"starts {self._name}")
-        agent.runner.start(self._tick)
-        self._watch()
+    @property
+    def _place(self) -> Place:
+        assert self._agent.tenure.place is not None
+        return self._agent.tenure.place
 
-    def record(self, leave: Leave) -> None:
-        """The set has stopped."""
-        fitness, now = self._agent.fitness, self._host.now()
-        if leave.has_failed:
-            fitness.fail(leave.reason, self._up_since, now)
-            self._host.tell(f"{leave}: not again here for {fitness.rest_s:g} s")
-        elif self._up_since is not None and now >= self._up_since + SHORT_S:
-            fitness.forget()
-        if leave.reason and self._up_since is not None:
-            with suppress(CallFailed):
-                self._agent.queue.record_stop(self._place, leave.reason)
+    # ---- CLAIMING
+
+    def claim(self) -> Event:
+        agent = self._agent
+        self._heeds_rank = not agent.tenure.may_run
+        self._look()
+        while not (self._is_fit() and self._claim_locks()):
+            self._tick()
+            agent.report()
+            agent.refresh(self._tick)
+        self._record_holder()
+        if not agent.tenure.arm() and agent.fences and not agent.is_running:
+            failure = "could not start (the fence cannot be armed)"
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        agent.tenure.permit()
+        return Event.CLEARED
 
     def _is_fit(self) -> bool:
         agent = self._agent
-        if agent.state == UNFIT:
-            self._host.tell(f"does not start {self._name} until its check passes")
-        elif agent.state == RUNS or self._host.now() >= agent.fitness.rests_until:
+        agent.look_for_obstacles(self._tick, hurries=True)
+        if agent.is_running:
             return True
-        self._state = ""
+        if agent.obstacles.veto:
+            self._host.tell(f"does not start {self._name}: {agent.obstacles.veto}")
+            agent.stop()  # a hold has left the guard open
+        elif agent.fences and not agent.tenure.margins.fences:
+            raise Interrupt(Event.YIELDED, "queues again, for a lease that can be fenced")
+        elif agent.standing == UNFIT:
+            self._host.tell(f"does not start {self._name} until its check passes")
+        elif self._host.now() >= agent.fitness.rests_until:
+            return True
+        self._standing = ""
         return False
 
-    def _claim(self) -> bool:
+    def _claim_locks(self) -> bool:
         """Returns whether this host has the locks of all other units in the set, too."""
         agent, further = self._agent, self._agent.runner.further_locks
         if further == self._claimed:
@@ -92,49 +103,107 @@ class Service:
             self._claimed = further
         return further == self._claimed
 
-    def _be_blocked(self, state: str) -> None:
-        self._state = state
-        self._host.tell(state)
+    def _be_blocked(self, standing: str) -> None:
+        self._standing = standing
+        self._host.tell(standing)
         if self._agent.tenure.may_run:
-            raise Leave(f"stops {self._name}, because it {state}", state, hangs=True)
+            raise Interrupt(Event.DISPLACED, f"stops {self._name}, because it {standing}", standing)
         # Another set waits for this host's lock. The two could wait for each other for ever.
         if any(each.state.startswith(PART) for each in self._agent.queue.candidates()):
-            raise Leave(state)
+            raise Interrupt(Event.YIELDED, standing)
 
-    def _watch(self) -> NoReturn:
-        agent, runner, check = self._agent, self._agent.runner, self._agent.service_check
-        was_up = False
-        if check is not None:
-            check.reset()
-        while True:
-            is_new = runner.watch(self._tick, asks=bool(check and check.failure))
-            if (failure := runner.failure(was_up=was_up)) is not None:
-                raise Leave(f"{self._name} {failure}", failure, has_failed=True)
-            was_up = was_up or runner.is_up
-            if check is not None:
-                if check.has_passed and (is_new or not runner.is_up):
-                    check.reset()  # a restart has the grace time, too
-                if check.failure:
-                    failure = f"has failed (check: {check.failure})"
-                    raise Leave(f"{self._name} {failure}", failure, has_failed=True, hangs=True)
-                check.poll()
-            if was_up and (check is None or check.has_passed):
-                self._report()
-            self._tick()
-            agent.refresh(self._tick)
-            self._claim()
-
-    def _report(self) -> None:
-        """The set is up."""
-        agent, check = self._agent, self._agent.standby_check
-        self._up_since = self._up_since or self._host.now()
-        self._state = AILING if check is not None and check.failure else RUNS
-        self._host.tell(f"runs here since {agent.runner.root.since}")
-        if not self._is_recorded:
+    def _record_holder(self) -> None:
+        """This comes first, because the start may change the data."""
+        agent, give_up_at = self._agent, self._host.now() + RECORD_S
+        self._heeds_rank = False
+        while not agent.is_running and self._host.now() < give_up_at:
             with suppress(CallFailed):
-                agent.queue.record_start(self._place)
-                self._is_recorded = True
-        self._look()
+                agent.queue.record_holder(self._place)
+                break
+            self._tick()
+        self._check_lease()
+
+    # ---- STARTING, RUNNING and RESTARTING
+
+    def start(self) -> Event:
+        agent = self._agent
+        agent.fitness.pardon()
+        self._standing = agent.standing
+        if self._standing != RUNS:
+            self._host.tell(f"starts {self._name}")
+        agent.runner.start(self._tick)
+        if (check := agent.service_check) is not None:
+            check.reset()
+        while not (self._serves() and self._was_up):
+            self._pause()
+        self._up_since = self._host.now()
+        agent.obstacles.forget()
+        return Event.UP
+
+    def run(self) -> Event:
+        agent, since = self._agent, self._unsteady_at
+        self._look_at = 0.0
+        while self._unsteady_at == since:
+            check = agent.standby_check
+            self._standing = AILING if check is not None and check.failure else RUNS
+            self._host.tell(f"runs here since {agent.runner.root.since}")
+            if not self._is_recorded:
+                with suppress(CallFailed):
+                    agent.queue.record_start(self._place)
+                    self._is_recorded = True
+            self._look()
+            self._pause()
+            agent.obstacles.look_at_files(self._tick)
+            self._serves()
+        return Event.DOWN
+
+    def restart(self) -> Event:
+        while not (self._serves() and self._host.now() >= self._unsteady_at + STEADY_S):
+            self._pause()
+        return Event.UP
+
+    def _serves(self) -> bool:
+        """Look at the units and the check. Raises Interrupt if the set has failed."""
+        runner, check = self._agent.runner, self._agent.service_check
+        is_new = runner.watch(self._tick, asks=bool(check and check.failure))
+        if (failure := runner.failure(was_up=self._was_up)) is not None:
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        self._was_up = self._was_up or runner.is_up
+        if check is not None:
+            if check.has_passed and (is_new or runner.is_changing):
+                check.reset()  # a restart has the grace time, too
+            if check.failure:
+                failure = f"has failed (check: {check.failure})"
+                raise Interrupt(Event.HUNG, f"{self._name} {failure}", failure)
+            check.poll()
+        serves = not runner.is_changing and (check is None or check.has_passed)
+        if is_new or not serves:
+            self._unsteady_at = self._host.now()
+        return serves
+
+    def _pause(self) -> None:
+        self._tick()
+        self._agent.refresh(self._tick)
+        self._claim_locks()
+
+    # ---- after STOPPING
+
+    def record(self, why: Interrupt) -> None:
+        """The set has stopped."""
+        fitness, now = self._agent.fitness, self._host.now()
+        if why.event in FAILURES:
+            fitness.fail(why.reason, self._up_since, now)
+            self._host.tell(f"{why}: not again here for {fitness.rest_s:g} s")
+        elif self._up_since is not None and now >= self._up_since + SHORT_S:
+            fitness.forget()
+        # When the host shuts down, systemd may stop the set just before the agent.
+        is_shut_down = why.event is Event.FAILED and self._host.must_end
+        if why.reason and self._up_since is not None:
+            with suppress(CallFailed):
+                reason = AGENT_STOPPED if is_shut_down else why.reason
+                self._agent.queue.record_stop(self._place, reason)
+
+    # ---- in all states with the lock
 
     def _tick(self) -> None:
         self._check_lease()
@@ -143,32 +212,58 @@ class Service:
 
     def _check_lease(self) -> None:
         if self._host.must_end:
-            raise Leave(f"stops {self._name}", "its agent was stopped")
+            raise Interrupt(Event.TERMINATED, f"stops {self._name}", AGENT_STOPPED)
         if (lost := self._agent.tenure.renew()) is not None:
-            raise Leave(f"stops {self._name}, because the lock is lost: {lost}")
+            # With a reason on record, this host no longer comes first as the last holder.
+            reason = "its lock was broken" if self._agent.tenure.was_broken else ""
+            sentence = f"stops {self._name}, because the lock is lost: {lost}"
+            raise Interrupt(Event.LOST, sentence, reason)
 
     def _look(self) -> None:
-        """Raises Leave if this host should not run the set any more, or Held."""
+        """Raises Interrupt if this host should not run the set any more, or holds it."""
         agent, place = self._agent, self._place
         self._check_lease()
         agent.check_standby()
-        state = self._state or agent.state
-        if state == place.state and self._host.now() < self._look_at:
+        standing = self._standing or agent.standing
+        if standing == place.state and self._host.now() < self._look_at:
             return
         self._look_at = self._host.now() + LOOK_S
-        agent.say(state)
+        agent.say(standing)
+        if agent.state is not State.CLAIMING:  # that is usually over at once
+            self._check_lease()
+            self._follow_keeper()
+            agent.report()
         self._check_lease()
         agent.follow_hold(place)
         if agent.tenure.hold:
-            raise Held
+            raise Interrupt(Event.HOLD_SAVED)
         self._check_lease()
         with suppress(CallFailed):
-            wish = agent.queue.wish()  # first: the node waited already when this was written
-            if (better := agent.queue.better(place, wish)) is not None:
-                if not agent.tenure.may_run and state != WAITS:
-                    agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
-                raise Leave(f"leaves {self._name} to {better[0]}", better[1])
-            if wish is not None:  # it is fulfilled, or cannot be
-                agent.fitness.is_broken = False
-                agent.say(self._state or agent.state)
-                agent.queue.forget(wish)
+            self._follow_wishes(standing)
+            self._leave_if_lacking()
+
+    def _leave_if_lacking(self) -> None:
+        """Without a better host, the rest of the set had better go on."""
+        agent = self._agent
+        failure = agent.obstacles.failure if agent.state is State.RUNNING else ""
+        if failure and any(each.works for each in agent.queue.candidates()[1:]):
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+
+    def _follow_keeper(self) -> None:
+        if self._agent.tenure.arm() and self._agent.files.keeper_is_stopping():
+            status = f"stops {self._name}, because {KEEPER_STOPPED}"
+            raise Interrupt(Event.YIELDED, status, KEEPER_STOPPED)
+
+    def _follow_wishes(self, standing: str) -> None:
+        agent, place = self._agent, self._place
+        wish = agent.queue.wish()  # first: the node waited already when this was written
+        order = agent.queue.order() if self._heeds_rank else ()
+        if (better := agent.queue.better(place, wish, order)) is not None:
+            if not agent.tenure.may_run and standing != WAITS:
+                agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
+            raise Interrupt(Event.YIELDED, f"leaves {self._name} to {better[0]}", better[1])
+        if wish is not None:  # it is fulfilled, or cannot be
+            self._heeds_rank = False
+            agent.fitness.pardon()
+            agent.say(self._standing or agent.standing)
+            agent.queue.forget(wish)

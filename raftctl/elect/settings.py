@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from raftctl.elect.unit import ADDRESS
+from raftctl.elect.unit import ip_of
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.margins import Margins
@@ -16,11 +16,23 @@ from raftd.client.leases import MAX_TTL_S, MIN_TTL_S, SESSION_TTL_S
 
 DIRECTORY = "/etc/raftd/units"
 _KINDS = ("command", "tcp", "http")
+NAMES = ("ttl", "stop_time", "fence")
+CHECK_NAMES = (
+    *_KINDS,
+    "interval",
+    "timeout",
+    "failures",
+    "grace",
+    "standby",
+    "verify",
+    "exclusive",
+)
+_FENCED_TTL_S, _LEAST_FENCED_TTL_S = 30.0, 25.0
 _DAY_S = 86_400
 
 
 class CheckSettings(NamedTuple):
-    """`kind` is command, tcp or http. With `standby`, the check also runs on hosts that wait."""
+    """`kind` is command, tcp or http. `standby` is None if the file does not set it."""
 
     kind: str
     target: str
@@ -28,11 +40,24 @@ class CheckSettings(NamedTuple):
     timeout_s: float = 2.0
     failures: int = 3
     grace_s: float = 30.0
-    standby: bool = False
+    standby: bool | None = None
     verify: bool = True
+    exclusive: bool = False
+    """It passes on only one host, so it is no fault if it fails on the standbys."""
+
+    def runs_on_standbys(self, units: Collection[str]) -> bool:
+        """For the set of these `units`. If it has only addresses, the server runs on all hosts. But
+        a check of a floating address itself cannot tell whether a standby works."""
+        if self.standby is not None:
+            return self.standby
+        ips = [ip_of(each) for each in units if not each.endswith(".target")]
+        names_one = any(re.search(rf"\b{re.escape(ip)}\b", self.target) for ip in ips)
+        return bool(ips) and all(ips) and not names_one
 
 
 class Settings(NamedTuple):
+    """All that a unit's file sets."""
+
     margins: Margins = Margins()
     check: CheckSettings | None = None
 
@@ -47,14 +72,13 @@ def load(name: str) -> Settings:
     """The defaults if there is no file. Raises Failure."""
     path = path_of(name)
     try:
-        with open(path, "rb") as file:  # noqa: PTH123
-            import tomllib  # noqa: PLC0415 - most units have no file
+        status = os.stat(path)  # noqa: PTH116
+        from raftd import toml_file  # noqa: PLC0415 - most units have no file
 
-            status = os.fstat(file.fileno())
-            if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
-                sentence = f"others than root can change {path}: use `chown root` and `chmod 644`"
-                raise Failure(sentence, ExitCode.USAGE)
-            return _settings(name, tomllib.load(file))
+        if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
+            sentence = f"others than root can change {path}: use `chown root` and `chmod 644`"
+            raise Failure(sentence, ExitCode.USAGE)
+        return _settings(toml_file.decode(toml_file.read(path)))
     except FileNotFoundError:
         return Settings()
     except OSError as error:
@@ -63,21 +87,26 @@ def load(name: str) -> Settings:
         raise Failure(f"{path}: {error}", ExitCode.USAGE) from None
 
 
-def _settings(name: str, table: Mapping[str, Any]) -> Settings:
-    _check_names(table, ("ttl", "stop_time", "check"), "")
-    margins = Margins(_seconds(table, "ttl", SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S))
+def _settings(table: Mapping[str, Any]) -> Settings:
+    _check_names(table, (*NAMES, "check"), "")
+    fences = _flag(table, "fence", usual=False)
+    ttl_s = _seconds(table, "ttl", _FENCED_TTL_S if fences else SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S)
+    if fences and ttl_s < _LEAST_FENCED_TTL_S:
+        raise ValueError(f"with fence = true, ttl must be at least 25 seconds, not {ttl_s:g}")
+    margins = Margins(ttl_s, fences=fences)
     if "stop_time" in table:
         margins = margins._replace(stop_s=_seconds(table, "stop_time", 0, 0, MAX_TTL_S))
     if margins.term_s >= margins.ttl_s:
         raise ValueError(f"stop_time must be well below ttl, which is {margins.ttl_s:g} s")
-    return Settings(margins, _check(name, table["check"]) if "check" in table else None)
+    return Settings(margins, _check(table["check"]) if "check" in table else None)
 
 
-def _check(name: str, table: object) -> CheckSettings:
+def _check(table: object) -> CheckSettings:
     if not isinstance(table, dict):
         raise ValueError("check must be a section: [check]")  # noqa: TRY004
-    names = (*_KINDS, "interval", "timeout", "failures", "grace", "standby", "verify")
-    _check_names(table, names, " in [check]")
+    if misplaced := sorted(table.keys() & set(NAMES)):
+        raise ValueError(f"{misplaced[0]} must come before the line [check]")
+    _check_names(table, CHECK_NAMES, " in [check]")
     kinds = [each for each in _KINDS if each in table]
     if len(kinds) != 1:
         raise ValueError("[check] needs exactly one of command, tcp and http")
@@ -85,16 +114,14 @@ def _check(name: str, table: object) -> CheckSettings:
     failures = table.get("failures", usual.failures)
     if type(failures) is not int or failures < 1:
         raise ValueError(f"failures must be a whole number from 1, not {failures!r}")
-    # A check of the floating address itself cannot tell whether a standby works.
-    ip = name.removeprefix(ADDRESS).partition("-")[0]
-    is_own = re.search(rf"\b{re.escape(ip)}\b", usual.target)
     return usual._replace(
         interval_s=_seconds(table, "interval", usual.interval_s, 0.1, _DAY_S),
         timeout_s=_seconds(table, "timeout", usual.timeout_s, 0.1, _DAY_S),
         failures=failures,
         grace_s=_seconds(table, "grace", usual.grace_s, 0, _DAY_S),
-        standby=_flag(table, "standby", usual=name.startswith(ADDRESS) and not is_own),
+        standby=_flag(table, "standby", usual=False) if "standby" in table else None,
         verify=_flag(table, "verify", usual=usual.verify),
+        exclusive=_flag(table, "exclusive", usual=usual.exclusive),
     )
 
 

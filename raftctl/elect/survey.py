@@ -3,27 +3,27 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING, TypeVar
 
-from raftctl.elect.candidates import (
-    DRAINED,
-    HELD,
-    HELD_SILENT,
-    MOVES,
-    PART,
-    STUCK,
-    Candidate,
-    by_unit,
-    choose,
-)
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.session import Session
-from raftd.client.protocol import LEASES
+from raftd.client.protocol import LEASES, NODE
+from raftd.workloads import preferences, services
+from raftd.workloads.keys import DRAINED, MOVES, PREFERENCES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import HELD, PART, STUCK, Candidate
+
+if TYPE_CHECKING:
+    from raftd.client.calls import Call
 
 T = TypeVar("T")
 
 POLL_S = 0.2
+PATIENCE_S = 20.0
+"""If a move takes longer, the node that the unit should leave is examined."""
 
 
 class Survey:
@@ -34,17 +34,24 @@ class Survey:
         """Raises Failure."""
         self.moves = below(session, MOVES)
         self.drained = set(below(session, DRAINED))
+        self._preferences = below(session, PREFERENCES)
         self.units = units(session)
+
+    def preference(self, unit: str) -> Preference:
+        return preferences.decode(self._preferences.get(unit, ""))
 
     def runs(self, unit: str) -> Candidate | None:
         return next(iter(self.units.get(unit, ())), None)
 
     def next(self, unit: str) -> Candidate | None:
         """Who gets the unit when the one that has it now stops it."""
-        return choose(self.units[unit][1:], self.moves.get(unit), self.drained)
+        able = [each for each in self.units[unit][1:] if not each.cannot_start]
+        return services.choose(
+            able, self.moves.get(unit), self.drained, self.preference(unit).nodes
+        )
 
     def has_standby(self, unit: str) -> bool:
-        return any(not each.has_failed for each in self.units[unit][1:])
+        return any(each.works for each in self.units[unit][1:])
 
     def is_held(self, unit: str) -> bool:
         return any(each.state.startswith(HELD) for each in self.units.get(unit, ())[:1])
@@ -53,29 +60,17 @@ class Survey:
         """True if the host that has the unit keeps it."""
         if self.units[unit][0].state.startswith((HELD, STUCK, PART)):
             return True
-        chosen = choose(self.units[unit], self.moves.get(unit), self.drained)
-        return chosen == self.units[unit][0]
+        return services.better(self.units[unit], self.moves.get(unit), self.drained) is None
 
 
 def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
     parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
-    found = by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
+    found = services.by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
     return {
-        unit: _merge_hold(candidates)
+        unit: services.merge_hold(candidates)
         for unit, candidates in found.items()
-        if not all(each.state.startswith(PART) for each in candidates)
+        if not services.is_only_part(candidates)
     }
-
-
-def _merge_hold(candidates: list[Candidate]) -> list[Candidate]:
-    """A host with a hold has two keys in the queue. That of its agent knows more."""
-    hold = next((each for each in candidates if each.state == HELD_SILENT), None)
-    if hold is None or hold.node != candidates[0].node:
-        return candidates
-    own = [each for each in candidates if each.node == hold.node and each is not hold]
-    if own:
-        hold = hold._replace(state=own[0].state if own[0].state.startswith(HELD) else HELD)
-    return [hold, *(each for each in candidates if each.node != hold.node)]
 
 
 def why_needed(session: Session, node: str) -> str | None:
@@ -92,8 +87,34 @@ def why_needed(session: Session, node: str) -> str | None:
     return None
 
 
-def until(session: Session, look: Callable[[Survey], T | None]) -> T:
-    """Make a new survey again and again, until `look` returns something for it."""
-    while (found := look(Survey(session))) is None:
+def do(session: Session, call: Call[T]) -> T:
+    """Make a call of the client library. Raises Failure."""
+    reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
+    return call.answer(reply)
+
+
+def until(
+    session: Session, look: Callable[[Survey], T | None], node: str, leaving: Collection[str]
+) -> T:
+    """Make a new survey again and again, until `look` returns something for it.
+
+    The units in `leaving` are to leave `node`. Raises Failure if its agents cannot learn that."""
+    doubt_at = time.monotonic() + PATIENCE_S
+    while (found := look(now := Survey(session))) is None:
+        if time.monotonic() >= doubt_at:
+            doubt_at = time.monotonic() + PATIENCE_S
+            for unit in leaving:
+                if (holder := now.runs(unit)) and holder.node == node:
+                    _check_node(session, node, unit)
         time.sleep(POLL_S)
     return found
+
+
+def _check_node(session: Session, node: str, unit: str) -> None:
+    """A node that applies no entries keeps its agent's lease alive, but tells it nothing new."""
+    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
+    for member in status["members"]:
+        if member["name"] == node and member["reachable"] and member.get("problem"):
+            sentence = f"{unit} can leave {node} only when that node works again"
+            remedy = "`raftctl doctor` says what to do"
+            raise Failure(f"{sentence}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)

@@ -2,6 +2,8 @@
 
 Other hosts can get the lock at `until`. While this host has the lock, that moment moves on. No call
 and no pause of the agent lasts beyond the moment to stop or to kill the set.
+
+With a fence, the keeper knows `until` too, and has the host reset unless `stopped` comes in time.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ STEP_S = 0.25
 
 
 class Tenure:
-    """`wanted` are the times for new leases. One that is resumed keeps its own."""
+    """`wanted` are the times for new leases. One that is resumed keeps its own. Only the methods
+    of this class change its attributes."""
 
     def __init__(self, wanted: Margins, queue: Queue, host: Host, files: Files) -> None:
         self._wanted = wanted
@@ -34,9 +37,12 @@ class Tenure:
         """Infinite while the set certainly does not run here."""
         self.place: Place | None = None
         self.has_lock = False
+        self.was_broken = False
+        """The last lease that was lost still had time left: somebody has ended it."""
         self.hold = files.hold()
         """The lease of a hold on this host. Meanwhile `until` does not count."""
-        self.is_ready = False
+        self.is_fenced = files.is_fenced()
+        self._is_ready = False
         """systemd has been told that the agent has started."""
         self._resumes = until is not None or self.margins == wanted
         self._permits = files.permits()
@@ -72,6 +78,7 @@ class Tenure:
             self.place.check()
             self.has_lock = self.has_lock or self.place.acquire(0)
         except LeaseLost as lost:
+            self.was_broken = self.place.until <= self._host.now() < self.until
             if self.may_run:  # if the lock was taken away, somebody else may get it soon
                 self.end_in(0)
             return lost.reason
@@ -103,6 +110,23 @@ class Tenure:
         self.until, self._permits = self.place.until, True
         self._remember(now=True)
 
+    def arm(self) -> bool:
+        """Begin to fence, if the lease has the margins for that and a keeper works. Returns whether
+        the set is fenced. The file comes first: a keeper that ends looks for it afterwards."""
+        place, files = self.place, self._files
+        is_possible = self.margins.fences and self.has_lock and not self.hold
+        if is_possible and place is not None and not self.is_fenced and files.has_keeper():
+            until = place.until
+            if self._has_time(until):
+                is_saved = self._save_fence(until)
+                self.is_fenced = is_saved and files.has_keeper() and self._has_time(until)
+                if not self.is_fenced:
+                    self._save_fence(None)
+        return self.is_fenced
+
+    def _has_time(self, until: float) -> bool:
+        return self._host.now() < until - self.margins.term_s
+
     def forbid(self) -> None:
         self._permits = False
         self._remember(now=True)
@@ -119,10 +143,39 @@ class Tenure:
         memory = Memory(self.lease, self.until if self.may_run else None, self.margins)
         if now or memory != self._memory:
             self._memory = memory
+            if self.is_fenced:
+                self.is_fenced = self.may_run and not self.hold
+                self._save_fence(self.until if self.is_fenced else None)
             try:
                 self._files.remember(memory, permits=self._permits)
             except OSError as error:
                 self._host.tell(f"cannot write in /run/raftd-elect: {error.strerror}")
+
+    def _save_fence(self, until: float | None) -> bool:
+        try:
+            self._files.save_fence(until)
+        except OSError as error:
+            self._host.tell(f"cannot write in /run/raftd-elect: {error.strerror}")
+            return False
+        return True
+
+    # ---- holds
+
+    def save_hold(self, lease: int | None) -> None:
+        """Begin a hold with this lease, or end the hold. Raises OSError."""
+        if lease != self.hold or lease != self._files.hold():
+            self.hold = lease or self.hold  # so the disk may take its time
+            self._remember(now=True)
+            self.feed()
+            self._files.save_hold(lease)
+            self.hold = lease
+
+    def inherit(self) -> None:
+        """End a hold whose locks pass to this host's own lease. Raises OSError."""
+        self.has_lock = True
+        self.permit()
+        self.save_hold(None)
+        self.arm()
 
     # ---- time
 
@@ -143,8 +196,12 @@ class Tenure:
         ahead = [self._left(self.margins.term_s), self._left(self.margins.kill_s)]
         return min(seconds, self._watchdog_s / 3, *(each for each in ahead if each > 0))
 
+    def become_ready(self) -> None:
+        self._is_ready = True
+        self.feed()
+
     def feed(self) -> None:
-        if self.is_ready:
+        if self._is_ready:
             self._host.feed(self._watchdog_s)
 
     @property

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
+from raftd.workloads.services import agent_of
 
 ADDRESS = "raftd-address@"
 AGENT = "raftd-elect@"
@@ -17,7 +18,7 @@ _STOPS = ("ConsistsOf", "PropagatesStopTo")
 _NAMES = (
     *("ActiveState", "Job", "Result", "ActiveEnterTimestamp", "Id", "LoadState", "UnitFileState"),
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
-    *("TriggeredBy", "ConditionResult", "ConditionTimestamp"),
+    *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
     *(*_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
 )
 
@@ -25,7 +26,8 @@ _NAMES = (
 class Unit(NamedTuple):
     """`id` is its real name, `path` its unit file, and `group` its control group. Its start also
     starts the units in `pulls`. It `was_skipped` if a condition of its last start was not met.
-    One that `remains` stays active without processes; one that `forks` should start a daemon."""
+    One that `remains` stays active without processes; one that `forks` should start a daemon.
+    It cannot start without the units that it `requires`, and stops after those in `before`."""
 
     state: str = ""
     result: str = ""
@@ -46,6 +48,12 @@ class Unit(NamedTuple):
     parts: tuple[str, ...] = ()
     triggers: tuple[str, ...] = ()
     triggered_by: tuple[str, ...] = ()
+    requires: tuple[str, ...] = ()
+    before: tuple[str, ...] = ()
+    pids: tuple[int, ...] = ()
+    """Its main process, and the command that systemd runs for it, if there are such."""
+    state_with_job: str = ""
+    """Its true state while it has a job. `state` is "activating" then."""
 
     @property
     def is_active(self) -> bool:
@@ -91,17 +99,28 @@ def check_loaded(name: str, load: str) -> None:
         raise Failure(sentence, ExitCode.REFUSED)
 
 
-def service_for(name: str) -> str:
-    """The service that runs the unit `name` on one host, as people type it."""
-    if name.endswith(".target"):
-        return f"{AGENT}{name}.service"
-    return f"{AGENT}{name.removesuffix('.service')}"
+service_for = agent_of
 
 
 def elected_by(agent: str) -> str:
     """The unit that the service `agent` runs."""
     name = agent.removeprefix(AGENT).removesuffix(".service")
     return name if name.endswith((".target", ".service")) else f"{name}.service"
+
+
+def unescaped(name: str) -> str:
+    """The path that the name of a mount or an instance stands for, without a first slash."""
+    escaped = name.rpartition(".")[0].replace("-", "/").encode()
+    return (
+        escaped.decode("unicode_escape", "replace")
+        .encode("latin-1", "replace")
+        .decode(errors="replace")
+    )
+
+
+def ip_of(unit: str) -> str:
+    """Of a floating address. Empty for other units."""
+    return unit.removeprefix(ADDRESS).partition("-")[0] if unit.startswith(ADDRESS) else ""
 
 
 def show(*names: str) -> tuple[str, ...]:
@@ -144,6 +163,10 @@ def _unit(block: str) -> Unit:
         parts=names(*_STOPS),
         triggers=names("Triggers"),
         triggered_by=names("TriggeredBy"),
+        requires=names("Requires", "BindsTo"),
+        before=names("Before"),
+        pids=tuple(int(each) for each in names("MainPID", "ControlPID") if each != "0"),
+        state_with_job=found["ActiveState"] if found["Job"] else "",
     )
 
 

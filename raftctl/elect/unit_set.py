@@ -18,6 +18,8 @@ from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit
 
 ALIAS = "Alias="
 """Among the hints, this and a name is the key for the units that have that alias."""
+NEEDS_A_PATH = "RequiresMountsFor="
+"""And this is the key for the units that may need a mount."""
 _BOOT = {
     f"{name}.target"
     for name in (
@@ -28,6 +30,8 @@ _BOOT = {
 _NEVER = (AGENT, "raftd@", "raftd.target", "-.mount")
 _KERNEL_MOUNTS = ("proc-", "sys-", "dev-")
 _MOUNTS = (".mount", ".automount")
+_ANY = "raftd-any"
+"""systemd shows no template, but any instance of it."""
 
 
 class Member(NamedTuple):
@@ -87,12 +91,15 @@ class Graph:
         return seen
 
 
-def discover(graph: Graph, root: str, others: Collection[str] = ()) -> list[Member]:
-    """The elected unit comes first. `others` are the units in this host's other sets."""
+def discover(
+    graph: Graph, root: str, others: Collection[str] = (), *, fences: bool = False
+) -> list[Member]:
+    """The elected unit comes first. `others` are the units in this host's other sets. A set that
+    `fences` keeps its mounts even while another unit uses them, and stops that unit with them."""
     roles = {root: "elected"}
     while found := _neighbours(graph, roles, others):
         roles |= found
-    roles |= dict.fromkeys(_mounts(graph, roles, others), "mount")
+    roles |= dict.fromkeys(_mounts(graph, roles, others, fences=fences), "mount")
     # The guard skips an enabled part at boot, so it must start with the set.
     enabled = [name for name in roles if roles[name] == "part" and _is_enabled(graph[name])]
     enabled += side_triggers(graph, roles)
@@ -120,6 +127,8 @@ def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str])
         unit = graph[name]
         near.update(unit.parts, unit.triggers, unit.triggered_by, graph.hints.get(name, ()))
     graph.load(each for each in near if "@." not in each)  # a template is no unit
+    # systemd forgets an idle trigger between two questions, and its service's TriggeredBy= with it.
+    triggered = {each for name in roles for each in graph[name].triggers}
     found = {}
     for name in sorted(graph.units.keys() - roles.keys()):
         unit = graph[name]
@@ -128,8 +137,9 @@ def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str])
         is_pulled = name in pulled
         is_there = unit.load == "loaded" or not unit.has_ended
         is_free = is_pulled or name not in others
-        if is_there and is_free and (role := _role(unit, roles.keys(), is_pulled=is_pulled)):
-            found[name] = role
+        role = _role(unit, roles.keys(), is_pulled=is_pulled)
+        if is_there and is_free and (role or name in triggered):
+            found[name] = role or "triggered"
     return found
 
 
@@ -149,7 +159,8 @@ def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | Non
     return "triggered" if any_member(unit.triggered_by) else None
 
 
-def _mounts(graph: Graph, members: Collection[str], others: Collection[str]) -> list[str]:
+def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
+    """Those that the members need, and that the host does not mount at boot."""
     mounts: set[str] = set()
     found = set(members)
     while found:  # a mount needs the one above it
@@ -162,14 +173,46 @@ def _mounts(graph: Graph, members: Collection[str], others: Collection[str]) -> 
         found = {each for each in near if graph[each].path and graph[each].load == "loaded"}
         found = {each for each in found if not graph.starts_at_boot(each, members)}
         mounts |= found
+    return mounts
+
+
+def _mounts(
+    graph: Graph, members: Collection[str], others: Collection[str], *, fences: bool
+) -> list[str]:
+    mounts = needed_mounts(graph, members)
 
     def is_shared(name: str) -> bool:
         users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
-        return any(each in others or not graph[each].has_ended for each in users)
+        return any(each in others or not (fences or graph[each].has_ended) for each in users)
 
     while shared := set(filter(is_shared, mounts)):
         mounts -= shared
     return sorted(mounts)
+
+
+def mount_users(graph: Graph, members: Sequence[Member]) -> dict[str, str]:
+    """The units and templates outside the set that require one of its mounts. For systemd, a mount
+    that the guard has skipped is good enough, so they would run on the empty directory. Each gets a
+    guard: "Assert" lets its start fail. "Condition" skips it, if a member would fail with it."""
+    mounts = {each.name for each in members if each.role == "mount"}
+    if not mounts:
+        return {}
+    near = {each for mount in mounts for each in graph[mount].pulled_by}
+    near.update(graph.hints.get(NEEDS_A_PATH, ()))
+    near -= {each.name for each in members}
+    asked = {name: name.replace("@.", f"@{_ANY}.") for name in near if f"@{_ANY}." not in name}
+    graph.load(asked.values())
+    users = sorted(name for name in asked if not mounts.isdisjoint(graph[asked[name]].requires))
+    names = [each.name for each in members]
+    pulled = graph.pulled(names, ()) if users else set()
+    pulled |= {f"{each.partition('@')[0]}@.service" for each in pulled if "@" in each}
+    return {name: "Condition" if name in pulled else "Assert" for name in users}
+
+
+def comparable(graph: Graph, members: Sequence[Member]) -> list[str]:
+    """What starts with the set, in names that are the same on all hosts with the same set-up."""
+    names = [each.name for each in members if each.starts and each.role != "mount"]
+    return sorted({max(lock_names(name)) for name in names} | needed_mounts(graph, names))
 
 
 def lock_names(name: str) -> set[str]:

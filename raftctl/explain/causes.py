@@ -30,6 +30,11 @@ _PLANNED = {
     "removed": "was removed from the voters",
     "new-address": "handed leadership over because its address was changed",
 }
+_HALF_WORKING = {
+    "wrong-state": "the state of {node} cannot be trusted: {text}",
+    "stuck": "{node} could not apply its entries, and handed over",
+    "unreachable": "the other members could not connect to {node}, so it handed over",
+}
 
 
 def cause_of(records: Records, leader: str, term: int) -> Cause:
@@ -79,8 +84,8 @@ def _stepped_down(records: Records, end: Event) -> Cause:
     node, reason = end.node, end.reason
     if reason in _PLANNED:
         return Cause(reason, (node,), f"{node} {_PLANNED[reason]}")
-    if reason == "wrong-state":
-        text = f"the state of {node} cannot be trusted: {end.text}"
+    if reason in _HALF_WORKING:
+        text = _HALF_WORKING[reason].format(node=node, text=end.text)
         return Cause(reason, (node,), text, f"on {node}: raftctl doctor")
     if reason.startswith("disk"):
         return _disk(records, end)
@@ -147,9 +152,7 @@ def _no_quorum(records: Records, end: Event) -> Cause:
     if ran:
         others = ", ".join(ran)
         text = f"network partition: {leader} lost contact with {others}, while all kept running"
-        remedy = (
-            f"check link, routes and firewall between {leader} and {others}, in both directions"
-        )
+        remedy = f"on {leader}, {others}: raftctl doctor; ip -s link; journalctl -k"
         unknown = unknown or "whether packets were lost in one direction or both: TCP needs both"
         return Cause("partition", (leader, *ran), "; ".join([text, *parts]), remedy, unknown)
     names = ", ".join(end.silent)

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from raftctl import encoding
 from raftctl.commands.kv_history import pages
-from raftctl.elect import records
-from raftctl.elect.candidates import UNITS, Candidate
-from raftctl.elect.records import SERVICES
 from raftctl.session import Session
+from raftd.workloads import services
+from raftd.workloads.keys import SERVICES, UNITS
+from raftd.workloads.services import Candidate
 
 if TYPE_CHECKING:
     from raftctl.answers import Event
 
 _ALL = 1 << 62
-_CLAIMS = 1000
-"""So many changes of a unit's lock are searched."""
+SEARCHED = 1000
+"""This many changes of a unit's lock or reports are searched."""
 
 
 class Move(NamedTuple):
@@ -38,6 +38,11 @@ class Move(NamedTuple):
     revision: int
 
     @property
+    def lacks_a_stop(self) -> bool:
+        """Two starts are recorded, and no stop between them."""
+        return bool(self.node and self.since) and self.down_ms is None
+
+    @property
     def way(self) -> str:
         if self.node is None:
             return f"stopped on {self.previous}"
@@ -50,10 +55,10 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     """Those of one unit or of all, oldest first. Raises Failure."""
     found: dict[int, Move] = {}
     last: dict[str, Move] = {}
-    for event in reversed(list(_history(session, SERVICES + unit, prefix=not unit))):
-        name = _text(event["key"]).removeprefix(SERVICES)
+    for event in reversed(list(history(session, SERVICES + unit, prefix=not unit))):
+        name = text(event["key"]).removeprefix(SERVICES)
         before = last.pop(name, None)
-        record = records.decode(records.Move(), _text(event.get("value")))
+        record = services.decode(services.Move(), text(event.get("value")))
         if not record.node and not record.before:
             continue
         time_ms, revision = event["time_ms"], event["revision"]
@@ -70,20 +75,20 @@ def moves(session: Session, unit: str = "") -> list[Move]:
 def failures(session: Session, unit: str, since: int) -> dict[str, str]:
     """The last failure that each host has reported after the revision `since`."""
     found: dict[str, str] = {}
-    for event in islice(_history(session, f"{UNITS}{unit}/", prefix=True), _CLAIMS):
+    for event in islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED):
         if event["revision"] <= since:
             break
-        state = _text(event.get("value"))
+        state = text(event.get("value"))
         if state and Candidate(event["node"], 0, state, 0).has_failed:
             found.setdefault(event["node"], state)
     return found
 
 
-def _history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:
+def history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:
     parameters = {"key": encoding.wire(key.encode()), "prefix": prefix, "stale": True}
     for page in pages(session, parameters, _ALL):
         yield from page
 
 
-def _text(data: str | None) -> str:
+def text(data: str | None) -> str:
     return encoding.from_wire(data or "").decode(errors="replace")

@@ -16,6 +16,7 @@ _STARTS = {
     "host-reset": " after its host had gone down without stopping it",
     "unclean": " without a clean stop before",
 }
+_END_NO_TERM = {"committed", "disk-problem", "disk-recovered", "clone"}
 _DISKS = {"disk-full": "is full", "disk-slow": "does not finish a write"}
 
 
@@ -74,7 +75,7 @@ class Records:
                 continue
             if each.kind in {"leader", "leader-found"}:
                 found, follows = None, True
-            elif follows and each.kind not in {"committed", "disk-problem", "disk-recovered"}:
+            elif follows and each.kind not in _END_NO_TERM:
                 found, follows = each, False
         return found
 
@@ -95,6 +96,7 @@ def sentence(event: Event) -> str | None:
         "started": f"raftd started on {node}{_STARTS.get(event.reason, '')}",
         "stopping": f"raftd on {node} was told to stop",
         "failed": f"raftd on {node} ended with an error: {event.text}",
+        "clone": f"{node} saw {event.text} start while the original ran; the copy stopped itself",
         "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
         "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
         "leader-found": f"{node} hears the leader {event.leader} again, after {long}",

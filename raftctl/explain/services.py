@@ -7,15 +7,17 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftctl.elect import survey
-from raftctl.elect.candidates import RUNS
 from raftctl.exit_codes import ExitCode
 from raftctl.explain import leaders, moves, records
+from raftctl.explain.resets import Reset, resets
 from raftctl.failure import Failure
 from raftctl.session import Session
 from raftctl.units import moment
+from raftd.workloads.services import RUNS, UNRECORDED
 
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
+_RESET = "its watchdog has reset the host, because a fenced set had not stopped in time"
 
 
 def explain_unit(session: Session, unit: str) -> dict[str, Any]:
@@ -30,11 +32,15 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     failed = moves.failures(session, unit, move.since if move else 0)
     evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
     suspects, unknown = set(failed), None
+    reset = resets(session, unit, move.since if move else 0)
+    evidence += [f"{moment(each.time_ms)} on {each.node}: {_RESET}" for each in reset]
+    suspects.update(each.node for each in reset)
+    was_reset = move is not None and any(_has_caused(each, move) for each in reset)
     if move is not None and move.node and not (hosts and hosts[0].node == move.node):
         unknown = f"why {move.node} has lost the lock since: its agent recorded no reason"
         suspects.add(move.node)
         evidence += _of_node(session, move.node, move.time_ms, 1 << 62)
-    elif move is not None and move.node and move.previous and move.since and move.down_ms is None:
+    elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
         unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
         suspects.add(move.previous)
         around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
@@ -49,13 +55,18 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "node": move and move.node,
         "previous": move and move.previous,
         "time_ms": move and move.time_ms,
-        "cause": move and move.reason,
+        "cause": _RESET if was_reset else move and move.reason,
         "down_ms": move and move.down_ms,
         "evidence": evidence,
         "unknown": unknown,
         "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
         "hosts": [{"node": each.node, "state": each.state} for each in hosts],
     }
+
+
+def _has_caused(reset: Reset, move: moves.Move) -> bool:
+    is_before = reset.time_ms <= move.time_ms
+    return reset.node == move.previous and move.reason == UNRECORDED and is_before
 
 
 def _of_node(session: Session, node: str, first_ms: int, last_ms: int) -> Iterator[str]:

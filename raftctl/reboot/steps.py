@@ -18,8 +18,8 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.reboot import turns, work
 from raftctl.reboot.this_host import CHECKS, Host
-from raftctl.reboot.turns import Turn
 from raftctl.session import Session
+from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
     from raftctl.answers import Status
@@ -60,7 +60,7 @@ class Steps:
         if ours is not None and self._host.is_stopping():
             raise Later("this host reboots already")
         theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
-        if theirs is not None and turns.is_overdue(theirs, self._now_ms()):
+        if theirs is not None and is_overdue(theirs, self._now_ms(status)):
             sentence = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
             raise Failure(sentence, ExitCode.REFUSED)
         if (reason := why_not()) is not None:
@@ -91,7 +91,8 @@ class Steps:
         self._check_idle(name)
         own = turns.member(status, name)
         drained = own is not None and own.get("drained") is True
-        turns.take(self._session, before, name, self._host.boot_id(), drained=drained)
+        wanted = Turn(name, self._host.boot_id(), drained, self._now_ms(status))
+        turns.take(self._session, before, wanted)
         turn = turns.read(self._session)
         if turn is None or turn.node != name:
             self._host.allow_installing()
@@ -137,9 +138,9 @@ class Steps:
 
     def _wait_until_none(self, find: Callable[[Status], str | None]) -> Status:
         """The status in which `find` finds nothing. Raises Failure if there is none in time."""
-        end = self._host.time() + self._session.seconds
+        end = self._host.monotonic() + self._session.seconds
         while (reason := find(status := self._status())) is not None:
-            if self._host.time() >= end:
+            if self._host.monotonic() >= end:
                 raise Failure(f"refused: {reason}", ExitCode.REFUSED)
             self._host.sleep(_PAUSE_S)
         return status
@@ -147,8 +148,8 @@ class Steps:
     def _status(self) -> Status:
         return fetch(self._session)  # type: ignore[return-value]
 
-    def _now_ms(self) -> int:
-        return int(self._host.time() * 1000)
+    def _now_ms(self, status: Status) -> int:
+        return turns.agreed_ms(status, int(self._host.time() * 1000))
 
 
 def _problem(status: Status) -> str | None:

@@ -1,40 +1,23 @@
-"""The turn to reboot: the key raftd/reboot names the host that has it.
-
-A host takes the turn, reboots, and gives the turn back when it works again. In between it cannot
-keep a lease alive, so the key has none. If the host does not come back, no other one reboots, and
-`warn` has `raftctl status` report it.
-"""
+"""Reads and changes the turn to reboot, which raftd.workloads.reboots describes."""
 
 from __future__ import annotations
 
-import json
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from raftctl import encoding, units
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.session import Session
 from raftd.client.protocol import KV
+from raftd.workloads import clocks, reboots
+from raftd.workloads.keys import REBOOT
+from raftd.workloads.reboots import Turn
 
 if TYPE_CHECKING:
     from raftctl.answers import Event, Member, Status
 
-KEY = "raftd/reboot"
-_KEY = encoding.wire(KEY.encode())
-MOST_MS = 30 * 60_000
-"""A host that needs longer has a problem."""
-FREE_IT = f"`raftctl kv delete {KEY}` lets other hosts reboot"
-
-
-class Turn(NamedTuple):
-    """`boot` is the boot id of the host before its reboot. `drained`: it was drained before it took
-    the turn, and stays so. `since_ms` is the time of the log entry."""
-
-    node: str
-    boot: str
-    drained: bool
-    revision: int
-    since_ms: int
+_KEY = encoding.wire(REBOOT.encode())
+FREE_IT = f"`raftctl kv delete {REBOOT}` lets other hosts reboot"
 
 
 def read(session: Session, *, stale: bool = False) -> Turn | None:
@@ -47,20 +30,15 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
     if value is None:
         return None
     try:
-        found = json.loads(encoding.from_wire(value))
-        node, boot, drained = str(found["node"]), str(found["boot"]), found["drained"] is True
-    except (ValueError, LookupError, TypeError):
-        sentence = f"the key {KEY} does not say whose turn it is; {FREE_IT}"
+        return reboots.read(encoding.from_wire(value), events[0]["time_ms"], events[0]["revision"])
+    except ValueError:
+        sentence = f"the key {REBOOT} does not say whose turn it is; {FREE_IT}"
         raise Failure(sentence, ExitCode.REFUSED) from None
-    return Turn(node, boot, drained, events[0]["revision"], events[0]["time_ms"])
 
 
-def take(session: Session, before: Turn | None, node: str, boot: str, *, drained: bool) -> None:
-    """Give the turn to `node`. Nothing happens if somebody has changed it since it was `before`.
-
-    Raises Failure."""
-    value = json.dumps({"node": node, "boot": boot, "drained": drained})
-    put = {"put": _KEY, "value": encoding.wire(value.encode())}
+def take(session: Session, before: Turn | None, turn: Turn) -> None:
+    """Nothing happens if somebody has changed the turn since it was `before`. Raises Failure."""
+    put = {"put": _KEY, "value": encoding.wire(reboots.encode(turn))}
     return _change(session, 0 if before is None else before.revision, put)
 
 
@@ -104,11 +82,11 @@ def is_in_use(turn: Turn, status: Status) -> bool:
     return member(status, turn.node) is not None
 
 
-def is_overdue(turn: Turn, now_ms: int) -> bool:
-    return now_ms - turn.since_ms > MOST_MS
+def agreed_ms(status: Status, own_ms: int) -> int:
+    return clocks.agreed_ms(own_ms, (each.get("clock_ms") for each in status["members"]))
 
 
-def warn(session: Session, answer: dict[str, Any], now_ms: int) -> dict[str, Any]:
+def warn(session: Session, answer: dict[str, Any], own_ms: int) -> dict[str, Any]:
     """The daemon's status, with a warning about a host that has the turn for too long."""
     status: Status = answer  # type: ignore[assignment]
     try:
@@ -116,7 +94,9 @@ def warn(session: Session, answer: dict[str, Any], now_ms: int) -> dict[str, Any
         holder = None if turn is None else member(status, turn.node)
     except Failure:
         return answer
-    if turn is not None and holder is not None and is_overdue(turn, now_ms):
+    if turn is None or holder is None:
+        return answer
+    if reboots.is_overdue(turn, now_ms := agreed_ms(status, own_ms)):
         age = units.duration(now_ms - turn.since_ms)
         holder["warnings"].append(f"has had the turn to reboot for {age}, so no other host can")
     return answer

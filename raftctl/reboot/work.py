@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from raftctl import jobs, losses
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
+from raftctl.jobs import claims, losses
 from raftctl.reboot.this_host import Host
 from raftctl.session import Session
 
@@ -42,9 +42,9 @@ def _services(shown: str) -> Iterator[str]:
 
 
 def _commands(session: Session) -> Iterator[str]:
-    for name in jobs.names(session):
+    for name in claims.names(session):
         try:
-            run = jobs.last_run(session, name)
+            run = claims.last_run(session, name)
         except Failure as failure:
             if failure.code != ExitCode.FAILED:
                 raise

@@ -86,6 +86,9 @@ class Action(Enum):
     ADMINISTER = "administer the cluster"
 
 
+_FOR_LOCAL_USERS = (Action.INSPECT, Action.ADMINISTER)
+
+
 def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = False) -> None:
     """Raises NotPermitted. READ and WRITE are about `key`, or all keys that start with it."""
     if caller.is_administrator:
@@ -95,7 +98,7 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
             raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for local users')
         if action is Action.WRITE:
             raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for root: use sudo')
-    if caller.client and action in {Action.INSPECT, Action.ADMINISTER}:
+    if caller.client and action in _FOR_LOCAL_USERS:
         raise NotPermitted(f"a remote client may not {action.value}: use raftctl on a member")
     if action is Action.ADMINISTER:
         raise NotPermitted(f"only root and the daemon's own user may {action.value}: use sudo")
@@ -150,20 +153,26 @@ def check_command(caller: Caller, command: BaseCommand) -> None:
     match command:
         case commands.Put() | commands.Delete():
             check(caller, Action.WRITE, command.key)
+        case commands.Transaction():
+            _check_transaction(caller, command)
         case commands.DeletePrefix():
             check(caller, Action.WRITE, command.prefix, prefix=True)
         case commands.Get() | commands.Range():
             check_query(caller, command)
         case commands.Txn():
             _check_txn(caller, command)
-        case commands.Transaction():
-            _check_transaction(caller, command)
         case commands.Compact():
             check(caller, Action.COMPACT)
         case commands.LeaseGrant() | commands.LeaseRevoke() | commands.LeaseClose():
             check(caller, Action.LEASE)
         case _:
             check(caller, Action.ADMINISTER)
+
+
+def _check_keys(caller: Caller, keys: tuple[bytes, ...]) -> None:
+    for key in keys:
+        if caller.rights is not None or key.startswith(PREFIX):
+            check(caller, Action.READ, key)
 
 
 def check_query(caller: Caller, query: Query) -> None:
@@ -173,6 +182,8 @@ def check_query(caller: Caller, query: Query) -> None:
     match query:
         case commands.Get():
             check(caller, Action.READ, query.key)
+        case queries.Several():
+            _check_keys(caller, query.keys)
         case commands.Range():
             check(caller, Action.READ, query.prefix, prefix=True)
         case commands.Select():

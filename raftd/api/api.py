@@ -13,6 +13,7 @@ from random import SystemRandom
 from raftd.api.clients import Clients
 from raftd.api.cluster import Cluster
 from raftd.api.endpoints import Endpoints
+from raftd.api.exports import Exports
 from raftd.api.health import Health
 from raftd.api.intervals import Intervals
 from raftd.api.keys import Keys
@@ -46,6 +47,7 @@ class Api:
         self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
         self.endpoints = Endpoints(node, self.store, urls)
+        self.exports = Exports(node, self.endpoints)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
         self.health = Health(node, self.store, self.locks)

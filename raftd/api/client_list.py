@@ -8,26 +8,43 @@ Prefixes and certificates (DER) are in base64.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
 
 import msgspec
 
 from raftd.api.rights import Rights
 from raftd.state_machine.kv.writers import IMPORTED
+from raftd.workloads import keys
 
-CLIENTS, PORTS = b"raftd/clients/", b"raftd/etcd/ports/"
+CLIENTS, PORTS = keys.CLIENTS.encode(), keys.ETCD_PORTS.encode()
 MAX_NAME = 64  # of a common name: RFC 5280, appendix A
 UNNAMED, PLAINTEXT = "unnamed", "plaintext@"
 """The name of a client whose certificate has none, and how that of a client without TLS begins."""
 
 
 class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Without `certificates`, it shows one with its name from the administrator's own CA."""
+    """Without `certificates` or a `password`, it shows a certificate with its name from the
+    administrator's own CA. `common_name` lets it do that beside a password.
+
+    `password` is a hash. raftd 0.2 gives no rights to a client with a field that it does not know.
+    """
 
     certificates: tuple[bytes, ...] = ()
     all: bool = False
     read: tuple[bytes, ...] = ()
     write: tuple[bytes, ...] = ()
+    password: str = ""
+    common_name: bool = False
+
+    @property
+    def is_known_by_common_name(self) -> bool:
+        return not self.certificates and (self.common_name or not self.password)
+
+    @property
+    def stamp(self) -> str:
+        """It changes whenever the password is set, because of the salt. Empty without one."""
+        return self.password and hashlib.sha256(self.password.encode()).hexdigest()[:32]
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
@@ -40,12 +57,15 @@ class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
 class Port(msgspec.Struct, frozen=True):
     """`member` is the node's id (endpoints.py), so what an earlier member has left does not count.
-    `authority` (PEM) signs the port's certificate, if the node makes that itself."""
+    `authority` (PEM) signs the port's certificate, if the node makes that itself. `plaintext` are
+    its URLs that give everybody all rights. `needs_certificate` is false if it lets in clients
+    that have only a password."""
 
     member: int
     authority: str = ""
     plaintext: tuple[str, ...] = ()
     has_ca_file: bool = False
+    needs_certificate: bool = True
 
 
 def is_name(name: str) -> bool:

@@ -9,15 +9,20 @@ from pathlib import Path
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
+from raftd.api import password_hash
 from raftd.api.access import DAEMON, PREFIX, Action, Caller, check
 from raftd.api.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
 from raftd.api.endpoints import Endpoints
+from raftd.api.logins import Logins
 from raftd.api.publishing import LOOK_INTERVAL, TIMEOUT, set_key
+from raftd.api.rights import Rights
 from raftd.api.store import Store
 from raftd.config import port_tls, x509
-from raftd.errors import CallFailed, Invalid, Refused
+from raftd.errors import CallFailed, Code, Invalid, Refused
 from raftd.node.node import Node
+from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 
 MAX_CLIENT_BYTES = 32 << 10
@@ -39,22 +44,32 @@ class Clients:
         self._store = store
         self._endpoints = endpoints
         self.peers_ca = peers_ca
+        self.logins = Logins(node, store)
 
     async def add(
-        self, name: str, client: Client, *, caller: Caller, timeout: float
+        self,
+        name: str,
+        client: Client,
+        password: str | None = None,
+        *,
+        caller: Caller,
+        timeout: float,
     ) -> tuple[Client, bool, list[str]]:
-        """Replace the rights of `name`, and its certificates if `client` has any. Returns what is
-        stored, whether the name was listed before, and warnings."""
+        """Replace the rights of `name`, and its certificates if `client` has any. A `password`
+        replaces its password, "" removes it, and with either it may keep its rights. Returns what
+        is stored, whether the name was listed before, and warnings."""
         check(caller, Action.ADMINISTER)
-        _validate(name, client)
+        _validate_name(name)
         deadline, key = trio.current_time() + timeout, CLIENTS + name.encode()
         rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
         others = clients_in(rows.items())
-        before = others.pop(name, Client())
+        before = others.pop(name, None)
+        if before is not None and password is not None and client.rights() == Rights():
+            client = replace(client, all=before.all, read=before.read, write=before.write)
+        _validate(client)
         if client.certificates:
             self._refuse_taken(client, others)
-        else:
-            client = msgspec.structs.replace(client, certificates=before.certificates)
+        client = _with_credentials(name, client, before, await self._hash(password))
         warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
         same = (Compare(key, "value", "=", rows[key]),) if key in rows else ()
         txn = Txn(same or (Compare(key, "version", "=", 0),), (Put(key, client.encode()),))
@@ -63,6 +78,16 @@ class Clients:
             raise Refused(f'somebody else has just changed the client "{name}"; try again')
         await _let_ports_look(deadline)
         return client, key in rows, warnings
+
+    async def _hash(self, password: str | None) -> str | None:
+        if not password:
+            return password
+        if features.refusal(features.RELEASE_0_3, self._node.feature_level):
+            raise Refused(
+                "passwords need all members to run raftd 0.3.0 or later: see `raftctl status`",
+                code=Code.NOT_UPGRADED,
+            )
+        return await self._node.core.scheduler.in_thread(password_hash.make, password)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
         remedy = "make another with `raftctl clients key`"
@@ -118,6 +143,10 @@ class Clients:
                 return rows
 
     # ---- for this node's port
+
+    def warn_with(self, warnings: Callable[[], dict[str, str | None]]) -> None:
+        """`warnings` returns causes by the code of their finding, whenever somebody asks."""
+        self._node.warnings.append(warnings)
 
     async def follow(
         self,
@@ -183,12 +212,35 @@ def certificates_in(pem: str) -> tuple[bytes, ...]:
     return own
 
 
-def _validate(name: str, client: Client) -> None:
+def _with_credentials(
+    name: str, wanted: Client, before: Client | None, hashed: str | None
+) -> Client:
+    """A client keeps the credentials that are not replaced, and gains none unasked. `hashed` is
+    None to keep the password. Raises Invalid, Refused."""
+    if wanted.common_name and wanted.certificates:
+        raise Invalid("a client is known either by its certificates or by its common name")
+    old = before or Client()
+    password = old.password if hashed is None else hashed
+    certificates = () if wanted.common_name else wanted.certificates or old.certificates
+    had_name = before is not None and before.is_known_by_common_name
+    has_name = not certificates and (wanted.common_name or had_name)
+    if old.password and not (password or certificates or has_name):
+        raise Refused(
+            f'"{name}" has only its password; give it a certificate or --common-name, or remove it'
+        )
+    common_name = has_name and bool(password)
+    return replace(wanted, certificates=certificates, password=password, common_name=common_name)
+
+
+def _validate_name(name: str) -> None:
     if not is_name(name):
         raise Invalid(
             f'a client\'s name has 1 to {MAX_NAME} printable characters, and is not "unnamed",'
             ' "(imported)" or "plaintext@..."'
         )
+
+
+def _validate(client: Client) -> None:
     if client.all == bool(client.read or client.write):
         raise Invalid("a client needs either prefixes to read or write, or all rights")
     if any(each.startswith(PREFIX) for each in (*client.read, *client.write)):
@@ -204,8 +256,17 @@ def _warnings(name: str, client: Client, ports: dict[str, Port | None]) -> Itera
                 f"{member} serves plaintext at {', '.join(port.plaintext)}: whoever reaches that"
                 " has all rights without a certificate; remove it from listen in [etcd]"
             )
-    if not client.certificates and not any(port and port.has_ca_file for port in ports.values()):
+    known = [port for port in ports.values() if port is not None]
+    has_ca = client.is_known_by_common_name and any(port.has_ca_file for port in known)
+    if client.certificates or has_ca:
+        return
+    if not client.password:
         yield (
-            f'"{name}" cannot connect yet: give its certificate file, or set ca_file in [etcd] to'
-            " your own CA"
+            f'"{name}" cannot connect yet: give its certificate file or --password, or set ca_file'
+            " in [etcd] to your own CA"
+        )
+    elif all(port.needs_certificate for port in known):
+        yield (
+            f'"{name}" cannot connect without a certificate yet: set allow_no_certificate = true in'
+            " [etcd]"
         )

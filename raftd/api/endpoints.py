@@ -14,11 +14,14 @@ import trio
 
 from raftd.api.access import DAEMON, Action, Caller, check
 from raftd.api.store import Store
+from raftd.errors import Code, Refused
 from raftd.node.admin.reports import NodeReport
 from raftd.node.node import Node
+from raftd.node.timings import BOUNDS
 from raftd.state_machine import features
+from raftd.workloads import keys
 
-MEMBERS = b"raftd/etcd/members/"
+MEMBERS = keys.ETCD_MEMBERS.encode()
 _NEW_SECONDS = 10.0
 _PATIENCE = 0.5
 """Seconds that a node which has just started waits for the URLs of the others. Clients keep the
@@ -33,6 +36,13 @@ class Endpoint(msgspec.Struct, frozen=True):
     address: str
     is_voter: bool
     urls: tuple[str, ...]
+
+
+def check_member(node: Node) -> None:
+    """Raises Refused if the node was removed: its state is out of date for ever."""
+    if node.core.state.is_removed:
+        reason = f"{node.name} was removed from the cluster; ask another node"
+        raise Refused(reason, code=Code.UNAVAILABLE)
 
 
 class Endpoints:
@@ -93,6 +103,27 @@ class Endpoints:
         return core.health.wrong_state is None and not core.state.is_removed
 
     @property
+    def wrong_state(self) -> str | None:
+        """Why this node's state cannot be trusted."""
+        return self._node.core.health.wrong_state
+
+    @property
+    def why_stuck(self) -> str | None:
+        """Why this node has applied nothing for a while, although it should have."""
+        lag = self._node.lag
+        return lag.reason if lag.is_stuck else None
+
+    @property
+    def leader_changes(self) -> int:
+        return sum(self._node.recorder.elections.values())
+
+    @property
+    def fsyncs(self) -> tuple[Sequence[float], Sequence[int], float]:
+        """The bounds of a histogram, the count of each bucket, and the sum in seconds."""
+        histogram = self._node.core.timings.fsync
+        return BOUNDS, histogram.counts, histogram.sum
+
+    @property
     def is_upgraded(self) -> bool:
         """Whether the cluster has the feature level that remote clients need."""
         if not self._is_upgraded:
@@ -110,10 +141,12 @@ class Endpoints:
     async def probe(self, *, stale: bool, caller: Caller, timeout: float) -> None:
         """Raises CallFailed unless this node can answer a read."""
         check(caller, Action.STATUS)
+        check_member(self._node)
         await self._store.get(MEMBERS, stale=stale, caller=DAEMON, timeout=timeout)
 
     async def members(self, *, caller: Caller, timeout: float) -> list[Endpoint]:
         """Raises CallFailed."""
+        check_member(self._node)
         is_new = self.report(caller=caller).uptime_ms < _NEW_SECONDS * 1000
         found = await self._members(timeout)
         with trio.move_on_after(_PATIENCE):

@@ -10,13 +10,14 @@ import trio
 
 from raftd.api.access import DAEMON, Action, Caller, check
 from raftd.api.diagnosis import rules
-from raftd.api.diagnosis.workloads import REBOOT, Reading, Workloads
+from raftd.api.diagnosis.reading import Reading, Workloads
 from raftd.api.locks import Locks
 from raftd.api.store import Store
 from raftd.errors import CallFailed, NoQuorum
 from raftd.findings import Finding, finding, ordered
 from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
+from raftd.workloads.keys import REBOOT
 
 MONITOR = Caller(DAEMON.uid)
 """It has the daemon's rights, but its reads wait with those of clients, and delay no lease."""
@@ -43,15 +44,19 @@ class Health:
         elif not any(workloads):
             return status
         else:
-            ahead_ms = sum(m.clock_ms or 0 for m in status.members if m.name == status.leader)
-            now_ms = int(self._node.core.wall_clock() * 1000) + ahead_ms
-            more = list(rules.findings(workloads, status, now_ms))
+            more = list(rules.findings(workloads, status, self.now_ms()))
         return msgspec.structs.replace(status, findings=ordered([*status.findings, *more]))
 
-    async def workloads(self, *, caller: Caller = MONITOR, timeout: float = 1.0) -> Workloads:
+    def now_ms(self) -> int:
+        return int(self._node.core.wall_clock() * 1000)
+
+    async def workloads(
+        self, *, caller: Caller = MONITOR, timeout: float = 1.0, failovers: bool = True
+    ) -> Workloads:
         """As far as this node has applied the log. Raises CallFailed."""
         with trio.move_on_after(timeout):
-            return await Reading(self._store, self._locks, caller, timeout).workloads()
+            reading = Reading(self._store, self._locks, caller, timeout)
+            return await reading.workloads(failovers=failovers)
         raise NoQuorum("its state could not be read in time")
 
     async def why_not_ready(
@@ -60,14 +65,14 @@ class Health:
         """None if this node can serve a linearizable read."""
         check(caller, Action.STATUS)
         try:
-            await self._store.get(REBOOT, caller=MONITOR, timeout=timeout)
+            await self._store.get(REBOOT.encode(), caller=MONITOR, timeout=timeout)
         except CallFailed as error:
             return self._not_ready(error, "raftctl doctor")
         return None
 
     async def _read(self, caller: Caller, timeout: float, into: list[Workloads | Finding]) -> None:
         try:
-            into.append(await self.workloads(caller=caller, timeout=timeout))
+            into.append(await self.workloads(caller=caller, timeout=timeout, failovers=False))
         except CallFailed as error:
             into.append(self._not_ready(error, f"journalctl -e -u raftd@{self._node.name}"))
 

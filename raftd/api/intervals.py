@@ -15,6 +15,7 @@ import trio
 from raftd import errors
 from raftd.api.access import DAEMON, Action, Caller, check_interval
 from raftd.api.answer import Answer
+from raftd.api.endpoints import check_member
 from raftd.api.limits import within
 from raftd.api.revisions import Encode, unchanged
 from raftd.api.store import TIME_TO_READ, Store, decode_answer
@@ -36,12 +37,24 @@ from raftd.state_machine.kv.commands import (
     Remove,
     Select,
     Transaction,
+    WideTransaction,
     encode,
 )
 from raftd.state_machine.kv.intervals import HIDDEN, common_prefix
-from raftd.state_machine.kv.queries import Found, Recalled, Scope, Transacted, decode_items
+from raftd.state_machine.kv.queries import (
+    Found,
+    Recall,
+    Recalled,
+    Rows,
+    Scope,
+    Several,
+    Transacted,
+    decode_items,
+    decode_rows,
+)
 
 _Done = tuple[Decided, tuple[Found, ...]]
+_Reads = Callable[[Transaction, Decided], Recall | None]
 
 
 class Intervals:
@@ -57,7 +70,8 @@ class Intervals:
         return self._store.own_writes.revision
 
     def check_level(self) -> None:
-        """Raises Refused while a member may still run an earlier release."""
+        """Raises Refused while a member may still run an earlier release, and on a removed one."""
+        check_member(self._node)
         if not self._has_level:
             if reason := features.refusal(features.RELEASE_0_2, self._node.feature_level):
                 raise errors.Refused(reason, code=Code.NOT_UPGRADED)
@@ -74,6 +88,17 @@ class Intervals:
         # The revision may come from a node that is ahead. Only the leader knows what is future.
         stale = stale and select.revision <= self.revision
         return read(select, decode_answer, stale=stale, caller=caller, timeout=timeout)
+
+    def get_several(
+        self, keys: tuple[bytes, ...], *, caller: Caller, timeout: float
+    ) -> Answer[Rows]:
+        """One linearizable read for all. No key may be under raftd/. It raises nothing at once."""
+        try:
+            self.check_level()
+            read = self._store.read
+            return read(Several(keys), decode_rows, stale=False, caller=caller, timeout=timeout)
+        except errors.CallFailed as error:
+            return Answer(Promise.failed(error), decode_rows)
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
@@ -94,14 +119,33 @@ class Intervals:
             revisions = (each.revision for each in parts if isinstance(each, Select))
             stale = stale and max(revisions, default=0) <= self.revision
             return self._store.read(txn, decode_answer, stale=stale, caller=caller, timeout=timeout)
-        done: Promise[_Done] = Promise()
-        applied = self._store.propose(txn, caller=caller, timeout=timeout)
-        applied.when_done(partial(self._recall, txn, caller, trio.current_time() + timeout, done))
+        deletes_interval = any(isinstance(each, Remove) and each.end for each in parts)
+        if deletes_interval and self._node.feature_level >= WideTransaction.feature_level:
+            txn = WideTransaction(txn.compare, txn.then, txn.otherwise)
+        done = self._propose(txn, transacting.reads, caller, timeout)
         return Answer(done, lambda result: transacting.outcome(txn, *result))
+
+    def compare_and_put(
+        self, txn: Transaction, *, caller: Caller, timeout: float
+    ) -> Answer[Transacted]:
+        """The same as `transact`, with less work. `then` must be one `Assign` without `previous`,
+        and `otherwise` may only read."""
+        self.check_level()
+        return Answer(self._propose(txn, _reads_if_failed, caller, timeout), partial(_put_or, txn))
+
+    def _propose(
+        self, txn: Transaction, reads: _Reads, caller: Caller, timeout: float
+    ) -> Promise[_Done]:
+        done: Promise[_Done] = Promise()
+        deadline = self._node.core.scheduler.now + timeout
+        applied = self._store.propose(txn, caller=caller, timeout=timeout)
+        applied.when_done(partial(self._recall, txn, reads, caller, deadline, done))
+        return done
 
     def _recall(
         self,
         txn: Transaction,
+        reads: _Reads,
         caller: Caller,
         deadline: float,
         done: Promise[_Done],
@@ -109,7 +153,7 @@ class Intervals:
     ) -> None:
         if (decided := self._store.decided(applied, done)) is None:
             return
-        if (query := transacting.reads(txn, decided)) is None:
+        if (query := reads(txn, decided)) is None:
             done.set((decided, ()))
             return
         self._node.read(
@@ -164,6 +208,17 @@ class Intervals:
 def _found(answer: bytes) -> Found:
     found = decode_items(answer)
     return Found(found.items, len(found.items), False, found.applied_index)
+
+
+def _reads_if_failed(txn: Transaction, decided: Decided) -> Recall | None:
+    return transacting.reads(txn, decided) if decided.failed[0] else None
+
+
+def _put_or(txn: Transaction, done: _Done) -> Transacted:
+    decided, found = done
+    if decided.failed[0]:
+        return transacting.outcome(txn, decided, found)
+    return Transacted(decided.revision, True, (Found((), 1, False, decided.revision),))
 
 
 def _recalled(decided: Decided, done: Promise[_Done], answer: Promise[bytes]) -> None:

@@ -6,11 +6,13 @@ there is no session, it does not exist.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 
+from raftd.api import waiters
 from raftd.api.sessions import Held, Session
 from raftd.errors import CallFailed
 from raftd.node.node import Node
@@ -27,7 +29,7 @@ GONE = "it has ended, or was revoked"
 
 
 class Keeper:
-    """A session is kept alive as long as it is in `sessions`."""
+    """A session is kept alive as long as it is in `sessions`, but see raftd.api.waiters."""
 
     def __init__(self, node: Node, boot_clock: Callable[[], float]) -> None:
         self._node = node
@@ -49,19 +51,33 @@ class Keeper:
     async def keep_all(self) -> None:
         """Keep all sessions alive now, whether they are due or not."""
         with trio.move_on_after(LAST_TIMEOUT):
-            await self._keep_alive([*self.sessions])
+            async with trio.open_nursery() as nursery:
+                for keep_alive in self._plan([*self.sessions.values()]):
+                    nursery.start_soon(keep_alive)
 
     async def run(self) -> None:
         """Keep the sessions alive, as long as there are some. The first one starts this."""
         while self.sessions:
             now_ms = self.boot_clock() * 1000
-            due = [each.id for each in self.sessions.values() if each.is_due(now_ms)]
-            if due:
-                self._node.core.scheduler.in_task(self._keep_alive, due)
+            due = [each for each in self.sessions.values() if each.is_due(now_ms)]
+            for keep_alive in self._plan(due):
+                self._node.core.scheduler.in_task(keep_alive)
             shortest = min(each.held.ttl_ms for each in self.sessions.values())
             with trio.move_on_at(trio.current_time() + tick(shortest)) as self._pause:
                 await self._until_new_leader()
         self._is_running = False
+
+    def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
+        """The tasks that keep these alive. No holder waits for the look at the others."""
+        if sure := [each.id for each in due if not waiters.is_in_doubt(self._node, each)]:
+            yield partial(self._keep_alive, sure)
+        if len(sure) < len(due):
+            in_doubt = [each for each in due if waiters.is_in_doubt(self._node, each)]
+            yield partial(self._keep_unless_waiting, in_doubt)
+
+    async def _keep_unless_waiting(self, sessions: Sequence[Session]) -> None:
+        waiting = await waiters.stuck_waiters(self._node, sessions)
+        await self._keep_alive([each.id for each in sessions if each.id not in waiting])
 
     async def _until_new_leader(self) -> None:
         state = self._node.core.state

@@ -19,7 +19,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from raftd.api import keeper, ttls
+from raftd.api import keeper, ttls, waiters
 from raftd.api.access import (
     DAEMON,
     Action,
@@ -121,7 +121,11 @@ class Leases:
     ) -> dict[int, Held | str]:
         """Like `keep_alive`, with one message. A text says why that lease is lost."""
         deadline = trio.current_time() + timeout
-        found = await self._find_all(ids, caller, timeout)
+        return await self._keep_found(ids, await self._find_all(ids, caller, timeout), deadline)
+
+    async def _keep_found(
+        self, ids: Sequence[int], found: Sequence[Lease], deadline: float
+    ) -> dict[int, Held | str]:
         ttls_ms = {each.id: each.ttl_ms for each in found}
         gone = dict.fromkeys(ids, keeper.GONE)
         if not ttls_ms:
@@ -265,6 +269,7 @@ class Leases:
         Until its client resumes it, each is kept alive as often as the shortest would need."""
         for lease in self.files.find():
             session = self._keeper.begin(Held(lease, self.least_ttl_ms, 0))
+            session.wants_lock = True
             self._node.core.scheduler.in_task(self._outlast, session, DAEMON)
 
     async def _outlast(self, session: Session, caller: Caller) -> None:
@@ -283,12 +288,34 @@ class Leases:
 
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
         """How old the lease is can only be known after a new keep-alive."""
-        found = await self._find(lease, caller, timeout)
-        if found is not None and found.id != found.granted:
+        deadline = trio.current_time() + timeout
+        found = await self._find_to_resume(lease, caller, timeout)
+        if found is None or found.id != found.granted:
             raise LeaseLost(lease, keeper.GONE)
-        if found is not None and found.node != self._node.name:
+        if found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
-        return await self.keep_alive(lease, caller=caller, timeout=timeout)
+        session = Session(Held(lease, found.ttl_ms, 0))
+        is_in_doubt = waiters.is_in_doubt(self._node, session)
+        if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
+            raise Busy(self._node.lag.reason)
+        held = (await self._keep_found([lease], [found], deadline))[lease]
+        if isinstance(held, str):
+            raise LeaseLost(lease, held)
+        return held
+
+    async def _find_to_resume(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
+        """A state that differs answers no client, but a holder must be able to go on. Whether its
+        lease lives is the leader's word."""
+        if self._node.core.health.wrong_state is not None:
+            check(caller, Action.LEASE)
+            query = queries.encode(queries.Leases((lease,)))
+            own: LeasesFound = decode_answer(
+                await self._node.reads.read(query, stale=True, timeout=timeout)
+            )
+            if own.leases:
+                check_owner(caller, own.leases[0])
+                return own.leases[0]
+        return await self._find(lease, caller, timeout)
 
     async def keep_before_stopping(self) -> None:
         """The daemon is about to stop. Keep all sessions alive once more, so that their clients

@@ -53,6 +53,12 @@ class Locks:
         within("holders", holders, 1, MAX_HOLDERS)
         check(caller, Action.WRITE, lock + b"/", prefix=True)
 
+    def check_node(self, *, caller: Caller) -> None:
+        """Raises Busy if a new waiter would not learn its place here, and only hold up others."""
+        check(caller, Action.LEASE)
+        if self._node.lag.is_stuck:
+            raise Busy(self._node.lag.reason)
+
     @contextmanager
     def queue(
         self, lock: bytes, session: Session, process: bytes, *, caller: Caller, holders: int = 1
@@ -61,6 +67,7 @@ class Locks:
         still has its place. `process` tells people who this is, and `holders` is how many may have
         the lock at a time."""
         self.check(lock, holders, caller=caller)
+        session.wants_lock = True
         scope = trio.CancelScope()
 
         async def follow() -> None:
@@ -79,11 +86,18 @@ class Locks:
             scope.cancel()
 
     async def list(
-        self, lock: bytes | None, *, stale: bool, caller: Caller, timeout: float
+        self,
+        lock: bytes | None,
+        *,
+        below: bool = False,
+        stale: bool,
+        caller: Caller,
+        timeout: float,
     ) -> tuple[Claim, ...]:
-        """Who has the lock, or each lock, and who waits. The oldest come first."""
+        """Who has the lock, or each lock, and who waits. The oldest come first. `below` asks for
+        the locks whose names begin with this one and a slash."""
         found: Claims = await self._store.read(
-            queries.Locks(lock), decode_answer, stale=stale, caller=caller, timeout=timeout
+            queries.Locks(lock, below), decode_answer, stale=stale, caller=caller, timeout=timeout
         )
         return found.claims
 
@@ -93,6 +107,8 @@ class Locks:
         is_absent = Compare(key, "created", "=", 0)
         txn = Txn((is_absent,), (Put(key, value, session.id),), (Get(key),))
         while True:
+            while self._node.core.health.wrong_state:  # noqa: ASYNC110 - a holder loses nothing
+                await trio.sleep(RETRY_INTERVAL)
             try:
                 outcome = await self._store.txn(txn, caller=caller, timeout=TIMEOUT)
             except (NoQuorum, OutcomeUnknown, Busy):

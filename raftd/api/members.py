@@ -6,7 +6,7 @@ import msgspec
 
 from raftd.api.access import Action, Caller, check
 from raftd.api.limits import STATUS_TIMEOUT_MS
-from raftd.config import join
+from raftd.config import join, shared
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
 from raftd.node.admin.reports import ChangeReport
@@ -51,7 +51,7 @@ class Members:
                 change.by if isinstance(change, ReplaceMember) else name,
                 join.parse(report.join),
                 report.addresses,
-                self._node.shared_settings(),
+                shared.lacking(self._node.shared_settings()),
             )
         warnings = (*report.warnings, *await self._about_encryption(change, name, report))
         return msgspec.structs.replace(report, warnings=warnings), file

@@ -53,10 +53,10 @@ class Proposals:
             validate(command)
             if not caller.is_administrator:
                 check_command(caller, command)
-                is_guarded = guards.concern(command)
+                is_guarded = not caller.client and guards.concern(command)
         except errors.CallFailed as error:
             return Promise.failed(error)
-        must_ask = is_guarded and not (caller.client or self._has_level)
+        must_ask = is_guarded and not self._has_level
         if must_ask or (self._vetted and caller in self._vetted):
             return self._vet(command, caller, timeout, is_guarded)
         return self._send(command, caller, timeout, is_guarded)
@@ -68,18 +68,24 @@ class Proposals:
     def _send(
         self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
     ) -> Promise[bytes]:
-        may_be_refused = (
-            command.lease if isinstance(command, Put) else isinstance(command, Txn | LeaseGrant)
-        )
-        is_new = caller.client or (command.feature_level and isinstance(command, ForClient))
-        if is_new or ((is_guarded or may_be_refused) and self._has_level):
+        level = command.feature_level
+        if caller.client or self._needs_wrapping(command, is_guarded):
             assert isinstance(command, ForClient)
             command = OnBehalf(command, DAEMON.uid, caller.client, limits_for(caller, command))
-        if command.feature_level:
-            reason = features.refusal(command.feature_level, self._node.feature_level)
+        if level := max(level, command.feature_level):
+            reason = features.refusal(level, self._node.feature_level)
             if reason is not None:
                 return Promise.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
         return self._node.propose(encode(command), uid=caller.uid, timeout=timeout)
+
+    def _needs_wrapping(self, command: BaseCommand, is_guarded: bool) -> bool:
+        """Whether a local user's command goes inside `OnBehalf`."""
+        if command.feature_level and isinstance(command, ForClient):
+            return True
+        may_be_refused = (
+            command.lease if isinstance(command, Put) else isinstance(command, Txn | LeaseGrant)
+        )
+        return bool(is_guarded or may_be_refused) and self._has_level
 
     def _vet(
         self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool

@@ -1,7 +1,8 @@
 """`publish_node`: the task that writes what raftctl on other hosts must know about this node.
 
     raftd/drained/NODE   exists while the node is drained, so that units leave its host
-    raftd/boots/NODE     the host's boot id, if there are jobs: runs of earlier boots are lost
+    raftd/boots/NODE     the host's boot id, if there are jobs or agents, which may be of an
+                         earlier boot
     raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
 A drain needs no quorum. The key follows when there is one.
@@ -16,8 +17,9 @@ from raftd.api.endpoints import MEMBERS
 from raftd.api.store import Store
 from raftd.errors import CallFailed
 from raftd.node.node import Node
+from raftd.workloads import keys
 
-DRAINED, BOOTS, JOBS = b"raftd/drained/", b"raftd/boots/", b"raftd/jobs/"
+DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
 TIMEOUT = 5.0
 RETRY_INTERVAL = 1.0
 LOOK_INTERVAL = 10.0
@@ -35,7 +37,7 @@ async def publish_node(
         try:
             await set_key(store, DRAINED + name, b"" if drained else None, stale=is_routine)
             await set_key(store, MEMBERS + name, urls, stale=True)
-            if boot and (await store.range(JOBS, limit=1, caller=DAEMON, timeout=TIMEOUT)).items:
+            if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
         except CallFailed:
             await trio.sleep(RETRY_INTERVAL)
@@ -45,6 +47,10 @@ async def publish_node(
             if drained == node.core.disk.standing.drained:
                 await node.leadership.drain_changed.park()
         is_routine = pause.cancelled_caught
+
+
+async def _has_keys(store: Store, prefix: str) -> bool:
+    return bool((await store.range(prefix.encode(), limit=1, caller=DAEMON, timeout=TIMEOUT)).items)
 
 
 async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:

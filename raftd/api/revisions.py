@@ -10,7 +10,8 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from raftd.state_machine.kv.queries import Event
+from raftd.state_machine.kv.packing import Packed
+from raftd.state_machine.kv.queries import Event, Followed
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -18,7 +19,7 @@ class Change(msgspec.Struct, frozen=True):
     revision."""
 
     revision: int
-    events: tuple[Event, ...] = ()
+    events: tuple[Event, ...] | Packed = ()
 
 
 Encode = Callable[[Change], Any]
@@ -37,6 +38,13 @@ def unchanged(change: Change) -> Change:
 def changes_of(events: Iterable[Event]) -> list[Change]:
     by_revision = groupby(events, attrgetter("revision"))
     return [Change(revision, tuple(each)) for revision, each in by_revision]
+
+
+def changes_in(found: Followed) -> list[Change]:
+    if found.rest is None:
+        return changes_of(found.events)
+    found.rest.prepend(found.events)
+    return [Change(found.events[0].revision, found.rest)]
 
 
 class Revisions:

@@ -42,6 +42,7 @@ class Session:
     def __init__(self, held: Held) -> None:
         self.held = held
         self.place: Place | None = None
+        self.wants_lock = False
         self._lost: str | None = None
         self._news = trio.Event()
 

@@ -119,7 +119,7 @@ class Store:
         within("before", before)
         within("limit", limit)
         query = queries.History(key, prefix, before, min(limit, commands.MAX_RANGE))
-        return self.read(query, queries.decode_answer, stale=stale, caller=caller, timeout=timeout)
+        return self.read(query, decode_answer, stale=stale, caller=caller, timeout=timeout)
 
     def change(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Answer[Changed]:
         """Have all nodes do `command`. Refused: some member does not know it yet."""
@@ -249,7 +249,7 @@ class _Reading(msgspec.Struct, frozen=True):
 
 def _result(applied: bytes) -> Changed | Decided:
     result: commands.Result = commands.decode_result(applied)
-    if type(result) is Changed:  # the usual case, for which `match` takes much longer
+    if type(result) is Changed or type(result) is Decided:  # `match` takes much longer
         return result
     match result:
         case commands.Invalid(reason):

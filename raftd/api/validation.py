@@ -18,18 +18,27 @@ def validate(command: BaseCommand) -> None:
             raise Invalid(KEY_PROBLEM)
         if isinstance(command, commands.Delete) or not command.lease:
             return  # the usual case
-    elif isinstance(command, (commands.Txn, commands.Transaction)):
+    elif isinstance(command, commands.Transaction):
+        _validate_transaction(command)
+        return
+    elif isinstance(command, commands.Txn):
         if (problem := problem_with(command)) is not None:
             raise Invalid(problem)
     elif isinstance(command, commands.Read | commands.DeletePrefix | transacting.Step):
         raise Invalid("this operation is only for transactions")
-    if isinstance(command, commands.Transaction):
-        for part in transacting.parts(command):
-            validate_numbers(part)
-    elif isinstance(command, commands.Compact):
+    if isinstance(command, commands.Compact):
         validate_numbers(command)
     else:
         _numbers(command)
+
+
+def _validate_transaction(txn: commands.Transaction) -> None:
+    if transacting.is_compare_and_put(txn):
+        return
+    if (problem := problem_with(txn)) is not None:
+        raise Invalid(problem)
+    for part in transacting.parts(txn):
+        validate_numbers(part)
 
 
 def validate_numbers(part: msgspec.Struct) -> None:

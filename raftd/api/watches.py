@@ -22,6 +22,7 @@ from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
+import msgspec
 import trio
 
 from raftd.api.access import (
@@ -32,9 +33,9 @@ from raftd.api.access import (
 )
 from raftd.api.audience import MAX_PASSED_BYTES, Audience, Watched
 from raftd.api.limits import within
-from raftd.api.revisions import Change, Encode, Encoded, Revisions, changes_of, unchanged
+from raftd.api.revisions import Change, Encode, Encoded, Revisions, changes_in, unchanged
 from raftd.api.store import decode_answer
-from raftd.errors import CallFailed, Refused, Trimmed
+from raftd.errors import CallFailed, Code, Refused, Trimmed
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.crowd import Crowd, Signal
@@ -47,6 +48,8 @@ PROGRESS_INTERVAL = 5.0
 PAUSE = 0.001
 """Seconds in which changes gather before the watchers get them, if there are many of either."""
 FEW_WATCHED = 256
+FEW_EVENTS = 1000
+"""A thread encodes more, so that a large revision does not hold up the event loop."""
 READ_TIMEOUT = 60.0
 RETRY_INTERVAL = 0.2
 _CHANGES = Reader(Lane.CHANGES)
@@ -67,6 +70,8 @@ class Watches:
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()
         self._pages: dict[tuple[Following, Encode], Promise[Page]] = {}
+        self._encoding = trio.Lock()
+        """Only its holder has a thread encode events."""
         self._is_looking = False
         self.seen = 0
         """Watchers that wait have got, or were woken for, all changes up to this revision."""
@@ -112,10 +117,15 @@ class Watches:
         async def make() -> Page:
             try:
                 found: Followed = await self.read(query, reader)
+                if found.rest is None and len(found.events) <= FEW_EVENTS:
+                    return encoded(found)
+                async with self._encoding:
+                    return await self._node.core.scheduler.in_thread(encoded, found)
             finally:
                 del self._pages[query, encode]
-            changes = changes_of(found.events)
-            return found.last, [self._revisions.encoded(each, encode) for each in changes]
+
+        def encoded(found: Followed) -> Page:
+            return found.last, [self._revisions.encoded(each, encode) for each in changes_in(found)]
 
         if (query, encode) not in self._pages:
             scheduler = self._node.core.scheduler
@@ -151,12 +161,19 @@ class Watches:
                 if len(self._watches) > FEW_WATCHED or not await self._pass_on_few():
                     await self._pass_on_many()
             except Trimmed as error:
-                self.seen = error.first
-                for watch in self._watches:
-                    watch.wake()
-            except CallFailed:  # the state cannot be read now
-                await trio.sleep(RETRY_INTERVAL)
+                self._skip_to(error.first)
+            except CallFailed as error:
+                if error.code == Code.READS_TOO_MUCH:
+                    self._skip_to(self._node.applied_index)
+                else:  # the state cannot be read now
+                    await trio.sleep(RETRY_INTERVAL)
         self._is_looking = False
+
+    def _skip_to(self, revision: int) -> None:
+        """Each watcher reads the changes up to there itself, or learns why it cannot."""
+        self.seen = revision
+        for watch in self._watches:
+            watch.wake()
 
     async def _pass_on_few(self) -> bool:
         """This needs no thread. Returns False if there are too many changes."""
@@ -185,6 +202,8 @@ class Watches:
     def _pass_on(self, found: Followed) -> None:
         """Nothing may wait in here: a watcher that waits has always got everything up to `seen`."""
         self.seen = found.last
+        if found.rest is not None:
+            found = msgspec.structs.replace(found, events=(*found.events, *found.rest.drain()))
         if self._watches.pass_on(found):
             self._node.hurry()
 

@@ -1,13 +1,41 @@
-"""`delete`: one call, or several for a prefix with more keys than a transaction can change."""
+"""`delete`: one call, or several for a prefix with more keys than a transaction can change.
+
+`Steps` makes those calls, in the same way as the classes in paging.py.
+"""
 
 from __future__ import annotations
 
 from raftd.client import calls
 from raftd.client.pool import Pool
-from raftd.client.values import Delete, Deleted, Text, Txn
+from raftd.client.values import Delete, Deleted, Outcome, Text, Txn
 from raftd.errors import CallFailed, Code, OutcomeUnknown, Refused
 
 STEP = 1000
+
+
+class Steps:
+    """Deletes the keys that begin with `prefix`, `size` at a time. `deleted` counts them."""
+
+    def __init__(self, prefix: Text, size: int) -> None:
+        self._call = calls.txn(Txn((), [Delete(prefix, prefix=True, limit=size)]))
+        self._size = size
+        self._more = True
+        self.deleted = 0
+        self.revision = 0
+
+    def next_call(self) -> calls.Call[Outcome] | None:
+        return self._call if self._more else None
+
+    def take(self, outcome: Outcome) -> None:
+        count = sum(result.deleted for result in outcome.results)
+        self.deleted += count
+        self.revision = outcome.revision
+        self._more = count >= self._size
+
+    def stopped_by(self, error: Exception) -> str:
+        """What to say if a step fails after others have deleted keys."""
+        done = f"{self.deleted} keys were deleted, and more may be left"
+        return f"{done}; the next step failed: {error}"
 
 
 async def delete(pool: Pool, key: Text, prefix: bool, timeout: float | None) -> Deleted:
@@ -17,17 +45,12 @@ async def delete(pool: Pool, key: Text, prefix: bool, timeout: float | None) -> 
         # An earlier release gives no code. If it had another reason, it refuses a step too.
         if not prefix or error.code not in {Code.TOO_MANY_KEYS, Code.REFUSED}:
             raise
-    step = calls.txn(Txn((), [Delete(key, prefix=True, limit=STEP)]))
-    deleted = 0
-    while True:
+    steps = Steps(key, STEP)
+    while (call := steps.next_call()) is not None:
         try:
-            outcome = await pool.do(step, timeout)
+            steps.take(await pool.do(call, timeout))
         except CallFailed as error:
-            if not deleted:
+            if not steps.deleted:
                 raise
-            done = f"{deleted} keys were deleted, and more may be left"
-            raise OutcomeUnknown(f"{done}; the next step failed: {error}") from error
-        count = sum(result.deleted for result in outcome.results)
-        deleted += count
-        if count < STEP:
-            return Deleted(outcome.revision, deleted)
+            raise OutcomeUnknown(steps.stopped_by(error)) from error
+    return Deleted(steps.revision, steps.deleted)

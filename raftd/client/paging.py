@@ -44,7 +44,7 @@ class Keys:
     def take(self, page: KeysPage) -> tuple[Item, ...]:
         if page.more and (not page.items or page.items[-1].key == self._after):
             raise ProtocolViolation("there are more keys, but the daemon does not show them")
-        self.revision = page.revision
+        self.revision = page.revision or None
         self._more = page.more
         if page.items:
             self._after = page.items[-1].key

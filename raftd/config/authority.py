@@ -142,7 +142,7 @@ def revoke(place: Path, names: tuple[str, ...]) -> None:
                 line[0], line[2] = "R", _time(-BACKDATED_S)[2:]
     with _scratch(place, NAME) as scratch:
         (scratch / "issued").write_text("".join("\t".join(line) + "\n" for line in lines))
-        # The list never expires: with an expired one, nodes reject everybody.
+        # The list never expires, so nobody has to renew it.
         times = ("-crl_lastupdate", _time(-BACKDATED_S), "-crl_nextupdate", "99991231235959Z")
         listing = "ca -gencrl -config form -name issuing -out list"
         openssl.run(*listing.split(), *times, *_signer(place), directory=scratch)

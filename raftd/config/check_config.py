@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -36,9 +37,11 @@ def check_config(file: Path) -> None:
             say.warning(own.warning)
     if config.etcd.is_encrypted:
         try:
-            port_tls.read(config.etcd, config.peers_ca)
+            files = port_tls.read(config.etcd, config.peers_ca)
         except CredentialsError as error:
             say.fail(str(error), ExitStatus.CONFIGURATION)
+        for warning in port_tls.warnings(config.etcd, files, (), time.time()):
+            say.warning(warning)
     width = max(len(key) for key, _ in _rows(config))
     for key, value in _rows(config):
         click.echo(f"{key:{width}}  {value}")

@@ -9,13 +9,13 @@ from __future__ import annotations
 import difflib
 import hashlib
 import os
-import stat
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from raftd import toml_file
 from raftd.config import places, settings, toml_text
 from raftd.config.credentials import TlsFiles
 from raftd.config.etcd import CHECKS as ETCD
@@ -26,7 +26,6 @@ from raftd.config.metrics import Metrics
 from raftd.config.settings import Wrong, show
 from raftd.wire import address
 
-MAX_FILE_BYTES = 64 << 10
 ENTRY_OVERHEAD_BYTES = 4 << 10  # more than what is added to a command on its way to the log
 
 
@@ -194,20 +193,13 @@ class _Reading:
 
     def _content(self) -> str:
         try:
-            if not stat.S_ISREG(self._source.stat().st_mode):  # opening a FIFO would block
-                raise self._unusable("is not a regular file; give the path of the TOML file")
-            with self._source.open("rb") as file:
-                content = file.read(MAX_FILE_BYTES + 1)
+            return toml_file.read(self._source)
         except OSError as error:
             raise self._unusable(
                 f"cannot be read ({error.strerror}); check the path and its permissions"
             ) from error
-        if len(content) > MAX_FILE_BYTES:
-            raise self._unusable(f"has over {MAX_FILE_BYTES} bytes; is it a configuration?")
-        try:
-            return content.decode("utf-8-sig")
-        except UnicodeDecodeError as error:
-            raise self._unusable(f"is not UTF-8 at byte {error.start}; save it as UTF-8") from None
+        except ValueError as error:
+            raise self._unusable(str(error)) from None
 
     def _decode(self, text: str) -> dict[str, Any]:
         try:

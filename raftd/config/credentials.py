@@ -7,7 +7,6 @@ connect. One certificate works for both ends.
 
 from __future__ import annotations
 
-import math
 import os
 import pwd
 import ssl
@@ -17,12 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.config import x509
+from raftd.config import lifetimes, x509
 
-_UNTIMELY = {9, 10, 11, 12}
-"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED, and the same for a revocation list."""
-EXPIRES_SOON = 30
-"""A warning begins this many days before a certificate expires."""
+_UNTIMELY = {9, 10}
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED."""
 SERVICE_USER = "raftd"
 """The user that runs the package's nodes. Its group may use their sockets, but not their keys."""
 
@@ -49,17 +46,15 @@ class TlsFiles(msgspec.Struct, frozen=True):
 class Credentials(msgspec.Struct, frozen=True):
     """The contents of the files.
 
-    `file` contains the certificate, which ends at `expires` (Unix seconds). `untimely` says why it
-    is not valid now, if that is so; a wrong clock may be the reason. `revoked` is the authority's
-    list of revoked certificates: when it has expired, its certificates are all rejected. `name`
-    is that of the node.
+    `file` contains the certificate. `untimely` says why it was not valid when it was read; a wrong
+    clock may be the reason. `revoked` is the authority's list of revoked certificates, which stays
+    in use when it has expired. `name` is that of the node.
     """
 
     authority: str
     certificate: str
     key: str
     file: Path
-    expires: float = math.inf
     untimely: str = ""
     revoked: str | None = None
     name: str = ""
@@ -72,15 +67,18 @@ class Credentials(msgspec.Struct, frozen=True):
     @property
     def warning(self) -> str | None:
         """A problem that somebody should solve, or None."""
-        days = (self.expires - time.time()) / 86_400
-        if self.untimely or days <= 0:
-            return (
-                f"{self.file}: {self.untimely or 'certificate has expired'}: renew it, then"
-                " `raftctl reload`; or set the host's clock"
-            )
-        if days < EXPIRES_SOON:
-            return f"{self.file} expires in {days:.0f} days: renew it, then `raftctl reload`"
-        return None
+        used = (
+            *lifetimes.of_chain(str(self.file), self.certificate),
+            *lifetimes.of_authorities("ca_file in [tls]", self.authority),
+            *lifetimes.of_lists("crl.pem", self.revoked or ""),
+        )
+        found = lifetimes.warnings(used, time.time())
+        if self.untimely and not found:
+            found = [f"{self.file}: {self.untimely}: renew it, or set the host's clock"]
+        stray = lifetimes.stray_lists(
+            "crl.pem", self.revoked or "", self.authority + self.certificate
+        )
+        return lifetimes.summary([*found, *stray])
 
 
 def is_certifiable(name: str) -> bool:
@@ -107,16 +105,12 @@ def load(files: TlsFiles, name: str) -> Credentials:
     authority, certificate, key = map(read_pem, (files.ca_file, files.cert_file, files.key_file))
     demand_private(files.key_file)
     revoked = read_pem(files.crl_file) if files.crl_file.exists() else None
-    server, client = (
-        context_of(protocol, files)
-        for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
-    )
-    if revoked is not None:
-        for context in (server, client):
-            _refuse_revoked(context, files.crl_file)
     own = Credentials(authority, certificate, key, files.cert_file, revoked=revoked, name=name)
     try:
-        expires = _expiry(server, client, name)
+        # An expired list stays in use, so the dates are tested without it.
+        if revoked is not None:
+            _try_out(files, name, with_list=True)
+        _try_out(files, name, with_list=False)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code in _UNTIMELY:
             return msgspec.structs.replace(own, untimely=error.verify_message)
@@ -135,7 +129,7 @@ def load(files: TlsFiles, name: str) -> Credentials:
         raise CredentialsError(
             f"{files.cert_file}: {name!r} cannot be used in a certificate; choose another name"
         ) from error
-    return msgspec.structs.replace(own, expires=expires)
+    return own
 
 
 def read_pem(
@@ -200,20 +194,23 @@ def _refuse_revoked(context: ssl.SSLContext, file: Path) -> None:
         raise CredentialsError(
             f"{file}: has no list of revoked certificates in PEM format"
         ) from error
-    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF | x509.NO_CHECK_TIME
 
 
-def _expiry(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> float:
-    """When the server's certificate expires, if client and server accept each other.
-
-    Raises ssl.SSLError, _OtherName.
-    """
+def _try_out(files: TlsFiles, name: str, *, with_list: bool) -> None:
+    """Raises ssl.SSLError, _OtherName, CredentialsError if the node would not accept itself."""
+    server, client = (
+        context_of(protocol, files)
+        for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
+    )
+    if with_list:
+        for context in (server, client):
+            _refuse_revoked(context, files.crl_file)
     certificate = shake_hands(server, client, name).getpeercert()
     assert certificate is not None
     common_names = x509.common_names(certificate)
     if common_names != [name]:
         raise _OtherName(", ".join(common_names))
-    return float(ssl.cert_time_to_seconds(str(certificate["notAfter"])))
 
 
 def shake_hands(

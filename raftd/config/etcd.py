@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,12 +11,26 @@ import msgspec
 from raftd.config import settings
 from raftd.config.urls import Url, urls
 
+
+def _version(value: object) -> str:
+    """Raises Wrong."""
+    if not isinstance(value, str) or not re.fullmatch(r"3(\.(0|[1-9][0-9]{0,3})){2}", value):
+        raise settings.Wrong(
+            f'{settings.show(value)} is no version of etcd 3; write three numbers, as in "3.5.30"'
+        )
+    return value
+
+
+_SWITCH = settings.SETTINGS["allow_plaintext"]
 CHECKS: dict[str, settings.Check] = {
     "listen": urls,
     "advertise": urls,
-    "allow_plaintext": settings.SETTINGS["allow_plaintext"],
+    "allow_plaintext": _SWITCH,
+    "plaintext_needs_login": _SWITCH,
+    "allow_no_certificate": _SWITCH,
     **settings.TLS,
     "connections": settings.LIMITS["connections"],
+    "version": _version,
 }
 
 
@@ -29,6 +44,10 @@ class Etcd(msgspec.Struct, frozen=True):
     cert_file: Path | None = None
     key_file: Path | None = None
     connections: int = 1024
+    version: str = "3.5.30"
+    """What the port reports. Clients choose features by it, and kubeadm demands a minimum."""
+    plaintext_needs_login: bool = False
+    allow_no_certificate: bool = False
 
     @property
     def is_encrypted(self) -> bool:
@@ -44,7 +63,10 @@ class Etcd(msgspec.Struct, frozen=True):
             if not (url.is_encrypted or self.allow_plaintext):
                 who = "every user of this host" if url.is_loopback else "anyone who reaches it"
                 remedy = "write https://, or allow_plaintext = true in [etcd]"
-                yield "listen", f"at {url}, {who} can read and change all keys; {remedy}"
+                risk = f"{who} can read and change all keys"
+                if self.plaintext_needs_login:
+                    risk = "passwords, tokens and keys are not encrypted"
+                yield "listen", f"at {url}, {risk}; {remedy}"
         for key, other in (("cert_file", "key_file"), ("key_file", "cert_file")):
             if getattr(self, other) and not getattr(self, key):
                 yield key, f"is needed with {other}; without both, the node makes a certificate"

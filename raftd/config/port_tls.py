@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Iterable
 from pathlib import Path
 
-from raftd.config import credentials, revocation, x509
+from raftd.config import credentials, lifetimes, revocation, x509
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.config.etcd import Etcd
 
@@ -26,6 +26,20 @@ def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
         credentials.demand_private(settings.key_file)
         credentials.load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), *files)
     return Credentials(trusted, certificate, key, settings.cert_file or Path(), revoked=trusted)
+
+
+def warnings(
+    settings: Etcd, files: Credentials, others: Iterable[lifetimes.Lifetime], now: float
+) -> list[str]:
+    """About the `files` that `read` has returned, and about `others` that the port uses."""
+    ca_file, trusted = str(settings.ca_file), files.authority
+    used = (
+        *lifetimes.of_chain(str(settings.cert_file), files.certificate),
+        *lifetimes.of_authorities(ca_file, trusted),
+        *lifetimes.of_lists(ca_file, trusted),
+        *others,
+    )
+    return [*lifetimes.warnings(used, now), *lifetimes.stray_lists(ca_file, trusted, trusted)]
 
 
 def _read_authorities(file: Path, peers_ca: Path | None) -> str:

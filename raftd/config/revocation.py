@@ -8,6 +8,7 @@ list before it is sent.
 
 from __future__ import annotations
 
+import math
 import re
 import ssl
 
@@ -22,7 +23,8 @@ does each piece of a snapshot that is sent."""
 REVOKED = "certificate revoked"
 """OpenSSL's text."""
 _PEM = re.compile(r"\s*-----BEGIN X509 CRL-----([\w+/=\s]+)-----END X509 CRL-----\s*", re.ASCII)
-_ENDLESS = "99991231235959"
+_ENDLESS = 253_402_300_799
+"""The last second of the year 9999."""
 _NO_LIST = (
     "this is not a list of revoked certificates: `raftd certificates --revoke` makes one, crl.pem"
 )
@@ -48,13 +50,13 @@ def newest(own: Credentials, revoked: str) -> Credentials:
 def check(own: Credentials, revoked: str) -> None:
     """Test a list with the certificate of this node. Raises CredentialsError if the list is
     unusable or would cut off this node."""
-    made, end = _times(revoked)
-    if not made:
+    only = _only(revoked)
+    if only is None:
         raise CredentialsError(_NO_LIST)
-    if end != _ENDLESS:
+    if only.end != _ENDLESS:
         raise CredentialsError(
-            "the list expires, and then nodes would refuse everybody: `raftd certificates --revoke"
-            " NAME` makes one without an end"
+            "the list expires, and would have to be sent again and again: `raftd certificates"
+            " --revoke NAME` makes one without an end"
         )
     if own.revoked is not None and _age(revoked) < _age(own.revoked):
         raise CredentialsError("the nodes have a newer list: send the crl.pem that was made last")
@@ -93,15 +95,16 @@ def _refusing(protocol: int, own: Credentials, revoked: str) -> ssl.SSLContext:
     return context
 
 
-def _age(revoked: str) -> tuple[str, int]:
+def _age(revoked: str) -> tuple[float, int]:
     """Larger for a newer list. If two were made in the same second, the later one is longer."""
-    return _times(revoked)[0], len(revoked)
+    only = _only(revoked)
+    return only.start if only else -math.inf, len(revoked)
 
 
-def _times(revoked: str) -> tuple[str, str]:
-    """When the list was made and when it expires, as YYYYMMDDHHMMSS. Empty if it does not say."""
+def _only(revoked: str) -> x509.RevocationList | None:
+    """None unless the text is one list and nothing else."""
     try:
         (only,) = read(revoked) if _PEM.fullmatch(revoked) else []
     except (CredentialsError, ValueError):
-        return "", ""
-    return only.made, only.expires
+        return None
+    return only

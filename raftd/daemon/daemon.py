@@ -22,7 +22,7 @@ from raftd.api.api import Api
 from raftd.api.publishing import publish_node
 from raftd.api.session_files import SessionFiles
 from raftd.config import config as configuration
-from raftd.config import credentials
+from raftd.config import credentials, shared
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.daemon import formats, own_keys, ports, process
@@ -58,11 +58,6 @@ USUAL_MEMBERS = 5
 PAUSE_WITHOUT_SPACE = 1.0
 """Seconds to wait before the process ends because of a full disk."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
-ALWAYS_ACCEPTED_BYTES = 2 << 20
-"""Entries of this size pass between nodes whatever their limits are. It is also more than the
-results of the commands in one message: MAX_FORWARDED results of 1 KiB."""
-MESSAGE_OVERHEAD_BYTES = 64 << 10
-"""More than a message contains besides its entries, commands or chunk."""
 
 
 def run(config: Config) -> int:
@@ -183,8 +178,7 @@ def _transport(
     return Transport(
         scheduler,
         config.listen,
-        max_message_bytes=MESSAGE_OVERHEAD_BYTES
-        + max(limits.append_bytes, limits.entry_bytes, ALWAYS_ACCEPTED_BYTES),
+        max_message_bytes=shared.message_bytes(limits.entry_bytes, limits.append_bytes),
         receivers=RECEIVERS_PER_PEER * max(USUAL_MEMBERS, len(config.members)),
         credentials=own,
         own_key=keys.keyring.key,

@@ -12,6 +12,7 @@ from raftd.config.credentials import CredentialsError
 from raftd.daemon.process import WrongUser
 from raftd.exit_status import ExitStatus
 from raftd.journal import events
+from raftd.node.peers.clones import IsClone
 from raftd.state_machine.errors import StateError
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
@@ -26,6 +27,7 @@ log = logging.getLogger("raftd.daemon")
 
 _STATUSES: dict[type[BaseException], ExitStatus] = EXIT_STATUSES | {
     NotSupported: ExitStatus.DAMAGED,
+    IsClone: ExitStatus.DAMAGED,
     Diverged: ExitStatus.DAMAGED,
     AddressInUse: ExitStatus.TRY_AGAIN,
     CannotListen: ExitStatus.TRY_AGAIN,

@@ -1,13 +1,14 @@
 """Who may connect to the etcd port, and as which `Caller`: `Admission`.
 
 A call keeps the rights with which it began. So when a client's rights or certificate change, its
-connections are closed, and with them its watches and keep-alives.
+connections are closed, and with them its watches and keep-alives. callers.py adds logins.
 """
 
 from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
 
@@ -17,7 +18,9 @@ import trio
 from raftd.api import client_list
 from raftd.api.access import Caller
 from raftd.api.api import Api
-from raftd.config import port_tls
+from raftd.api.logins import Login
+from raftd.api.rights import Rights
+from raftd.config import lifetimes, port_tls
 from raftd.config.etcd import Etcd
 from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client
@@ -32,16 +35,26 @@ _UNLISTED = client_list.Client()
 
 
 class _List:
+    """The clients as this node knows them, and what the port looks up about them."""
+
     def __init__(self, clients: dict[str, client_list.Client], *, is_current: bool) -> None:
         self.clients = clients
         self.is_current = is_current
         self.names = {der: name for name, each in clients.items() for der in each.certificates}
+        self.stamps = {name: each.stamp for name, each in clients.items() if each.password}
+        self.rights = {name: each.rights() for name, each in clients.items()}
+        self.lifetimes = [
+            lifetime
+            for name, each in clients.items()
+            for lifetime in lifetimes.of_client(name, each.certificates)
+        ]
 
     def entry(self, client: Client) -> client_list.Client:
-        """For a name that is listed with certificates, no other one counts."""
+        """For a name that is listed with certificates, no other one counts. For one that has only a
+        password, none does."""
         found = self.clients.get(client.name, _UNLISTED)
-        is_other = found.certificates and client.certificate not in found.certificates
-        return _UNLISTED if is_other else found
+        is_own = found.is_known_by_common_name or client.certificate in found.certificates
+        return found if is_own else _UNLISTED
 
     def standing(self, client: Client) -> object:
         return self.names.get(client.certificate), self.entry(client).rights()
@@ -60,12 +73,45 @@ class Admission:
         self._list = _List({}, is_current=False)
         self._tls: ClientTls | None = None
         self.caller_of = lru_cache(maxsize=256)(self._caller_of)
+        self.caller_named = lru_cache(maxsize=256)(self._caller_named)
+        self.on_change: Callable[[], object] = bool
+        """Is called when the list has changed."""
+
+    def demands_login(self, client: Client) -> bool:
+        if client.is_encrypted:
+            return not client.certificate
+        return self._settings.plaintext_needs_login
+
+    def has_rights(self, client: Client) -> bool:
+        """Whether the connection has any without a login."""
+        if self.demands_login(client):
+            return False
+        return not client.is_encrypted or self._list.entry(client) is not _UNLISTED
+
+    @property
+    def has_passwords(self) -> bool:
+        return bool(self._list.stamps)
+
+    def has_password(self, name: str) -> bool:
+        return name in self._list.stamps
+
+    def accepts(self, login: Login) -> bool:
+        return self._list.stamps.get(login.client) == login.stamp
+
+    def rights_of(self, name: str) -> Rights | None:
+        return self._list.rights[name]
+
+    def _caller_named(self, name: str, host: str) -> Caller:
+        rights = self._list.clients[name].rights(is_current=self._list.is_current)
+        return Caller.remote(name, hash(host), rights)
 
     def _caller_of(self, client: Client) -> Caller:
+        if self.demands_login(client):
+            return Caller.remote(client_list.UNNAMED, hash(client.host), Rights())
         if not client.is_encrypted:
             return Caller.remote(client_list.PLAINTEXT + client.host, hash(client.host))
         entry = self._list.entry(client)
-        if entry is _UNLISTED and self._list.is_current:
+        if entry is _UNLISTED and self._list.is_current and not self.has_password(client.name):
             sentence = 'the client "%s" at %s has no rights; list it with `raftctl clients add`'
             log.warning(sentence, client.name, client.host)
         rights = entry.rights(is_current=self._list.is_current)
@@ -78,12 +124,20 @@ class Admission:
             self._own = own = await self._in_thread(OwnCertificate, self._data_dir, member)
             await self._renew(own)
             nursery.start_soon(self._keep_renewed, own)
+        await nursery.start(self._api.clients.follow, self._use_list)
         if settings.is_encrypted:
-            await nursery.start(self._api.clients.follow, self._use_list)
             self._listener.use(self._current)
+            self._api.clients.warn_with(lambda: {"certificate": self._warning()})
+            self._log_warning()
         plaintext = tuple(str(url) for url in settings.listen if not url.is_encrypted)
         authority = self._own.authority if self._own else ""
-        port = client_list.Port(member, authority, plaintext, bool(self._files.authority))
+        port = client_list.Port(
+            member,
+            authority,
+            () if settings.plaintext_needs_login else plaintext,
+            has_ca_file=bool(self._files.authority),
+            needs_certificate=not (plaintext or settings.allow_no_certificate),
+        )
         nursery.start_soon(self._api.clients.publish, port)
 
     def reload(self) -> None:
@@ -93,11 +147,27 @@ class Admission:
         self._tls = None
         if self._files.authority != before.authority:
             self._listener.disconnect(lambda client: client.is_encrypted)
+        self._log_warning()
+
+    def _warning(self) -> str | None:
+        others = self._list.lifetimes
+        if self._own is not None:
+            remedy = "the log says why the node cannot renew it"
+            others = [*others, *lifetimes.of_chain("the etcd port", self._own.pair[0], remedy)]
+        return lifetimes.summary(
+            port_tls.warnings(self._settings, self._files, others, time.time())
+        )
+
+    def _log_warning(self) -> None:
+        if (warning := self._warning()) is not None:
+            log.warning("%s", warning)
 
     def _use_list(self, clients: dict[str, client_list.Client], is_current: bool) -> None:
         old, new = self._list, _List(clients, is_current=is_current)
         self._list, self._tls = new, None
         self.caller_of.cache_clear()
+        self.caller_named.cache_clear()
+        self.on_change()
         self._listener.disconnect(
             lambda client: bool(client.certificate) and old.standing(client) != new.standing(client)
         )
@@ -108,7 +178,9 @@ class Admission:
             if self._own is not None:
                 certificate, key = self._own.pair
                 files = msgspec.structs.replace(files, certificate=certificate, key=key)
-            self._tls = ClientTls(files, self._list.names)
+            self._tls = ClientTls(
+                files, self._list.names, optional=self._settings.allow_no_certificate
+            )
         return self._tls
 
     async def _renew(self, own: OwnCertificate) -> None:

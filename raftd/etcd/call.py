@@ -24,6 +24,7 @@ from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind, Method
 from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
+from raftd.http.output import Pieces
 from raftd.scheduler.crowd import Signal
 from raftd.scheduler.promise import Promise
 
@@ -50,6 +51,8 @@ class Call(ABC):
     deadline = math.inf
     size = 0
     """Of the request."""
+    is_sent_away = False
+    """It was ended because this node cannot apply. The client should go on at another."""
     on_done: Callable[[], object] | None = None
     """Gives its place in the `Gate` to the next call."""
 
@@ -57,6 +60,7 @@ class Call(ABC):
         self.port = port
         self.api = port.api
         self.exchange = exchange
+        exchange.is_stream = method.kind is Kind.STREAM
         self.method = method
         self.caller = caller
         self.timeout = port.timeout
@@ -70,23 +74,28 @@ class Call(ABC):
 
     @staticmethod
     @abstractmethod
-    def merge(first: bytes, second: bytes) -> bytes:
+    def merge(first: bytes, second: bytes | memoryview) -> bytes:
         """One encoded message with the fields of two. The first has some."""
 
     @staticmethod
     @abstractmethod
-    def join(parts: list[bytes]) -> bytes:
+    def join(parts: list[Pieces]) -> Pieces:
         """One encoded message from several that have nothing but the same repeated field."""
+
+    @staticmethod
+    @abstractmethod
+    def nest(kind: Message, field: str, inner: Pieces) -> Pieces:
+        """An encoded message of this kind that has nothing but `inner` in this field."""
 
     @abstractmethod
     def _next_request(self) -> tuple[Message, int] | None:
         """The message at the beginning of the body, and its length there. Raises Failure."""
 
     @abstractmethod
-    def _respond(self, encoded: bytes) -> bool: ...
+    def _respond(self, encoded: Pieces) -> bool: ...
 
     @abstractmethod
-    def _send(self, encoded: bytes) -> bool: ...
+    def _send(self, encoded: Pieces) -> bool: ...
 
     @abstractmethod
     def _end(self, outcome: Status) -> None: ...
@@ -96,6 +105,12 @@ class Call(ABC):
         if not self.exchange.is_gone:
             self.api.metrics.requests[self.PROTOCOL][status.RESULTS[outcome.code]] += 1
         self._end(outcome)
+
+    def end_if_stuck(self) -> None:
+        """A call that waits for changes would wait for ever at a node that cannot apply."""
+        if self.method.follows and (reason := self.api.endpoints.why_stuck):
+            self.is_sent_away = True
+            self.end(Status(Grpc.UNAVAILABLE, f"raftd: {reason}"))
 
     # ---- the beginning
 
@@ -125,6 +140,9 @@ class Call(ABC):
         self.end(status.NOT_CAPABLE if self.api.endpoints.leader else status.NO_LEADER)
 
     def _begin(self) -> None:
+        self.end_if_stuck()
+        if self.is_sent_away:
+            return
         if self.needs_leader and self.api.endpoints.leader is None:
             self.end(status.NO_LEADER)
         elif self.method.kind is Kind.STREAM:
@@ -200,11 +218,11 @@ class Call(ABC):
     def reply(self, response: Message) -> None:
         self.reply_encoded(self.encode(response))
 
-    def reply_encoded(self, encoded: bytes) -> None:
-        if self._respond(encoded):
+    def reply_encoded(self, *pieces: bytes | memoryview) -> None:
+        if self._respond([*pieces]):
             self.api.metrics.requests[self.PROTOCOL][OK] += 1
         else:
-            self.end(self.no_memory_for(len(encoded)))
+            self.end(self.no_memory_for(sum(map(len, pieces))))
 
     def no_memory_for(self, size: int) -> Status:
         if size <= self.exchange.connection.limits.memory_bytes // 2:
@@ -287,10 +305,10 @@ class Call(ABC):
             self.exchange.when_room(room.set)
             await room.wait()
 
-    def send_now(self, encoded: bytes) -> None:
+    def send_now(self, *pieces: bytes | memoryview) -> None:
         """The stream ends if there is no memory: it never goes on without a response."""
-        if not self._send(encoded):
-            self.end(self.no_memory_for(len(encoded)))
+        if not self._send([*pieces]):
+            self.end(self.no_memory_for(sum(map(len, pieces))))
 
     async def send(self, response: Message) -> None:
         await self.room()

@@ -1,29 +1,21 @@
-"""What clients ask about the cluster: members, status, alarms, version and health."""
+"""What clients ask about the cluster: members, status, alarms and version."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from urllib.parse import parse_qs
 
 import msgspec
 
 from raftd.api.endpoints import Endpoint
 from raftd.config.settings import Wrong
 from raftd.config.urls import Url, parse_url
-from raftd.errors import CallFailed
 from raftd.etcd import status
 from raftd.etcd.call import Call
-from raftd.etcd.gateway import JSON
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.connection import Client
-from raftd.http.exchange import TEXT
 from raftd.wire import address
-
-VERSION = "3.5.16"
-"""Clients choose features by it. Kubernetes sends progress requests from 3.5.13 on."""
-CLUSTER_VERSION = "3.5.0"
 
 
 async def member_list(call: Call, _: Message) -> Message:
@@ -82,7 +74,7 @@ def node_status(call: Call, _: Message) -> None:
     problems = [report.problem, None if report.leader else status.NO_LEADER.text]
     response = pb.StatusResponse(
         header=call.port.header(),
-        version=VERSION,
+        version=call.port.version,
         dbSize=report.disk_used_bytes,
         dbSizeInUse=report.disk_used_bytes,
         leader=endpoints.id_of(report.leader) if report.leader else 0,
@@ -109,37 +101,8 @@ def defragment(call: Call, _: Message) -> None:
     call.reply(pb.HeaderResponse())
 
 
-def auth_status(call: Call, _: Message) -> None:
-    call.reply(pb.AuthStatusResponse(header=call.port.header(), authRevision=1))
-
-
 def version(call: Call, _: Message) -> None:
-    call.reply_encoded(msgspec.json.encode({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}))
-
-
-def health(call: Call, _: Message) -> None:
-    """/health, /readyz and /livez."""
-    path, _, query = call.exchange.path.decode("latin-1").partition("?")
-    stale = path == "/livez" or parse_qs(query).get("serializable") == ["true"]
-
-    async def check() -> None:
-        reason = await _why_unhealthy(call, stale=stale)
-        code = 503 if reason else 200
-        if path == "/health":
-            body = {"health": "false" if reason else "true", "reason": reason}
-            call.exchange.respond(code, JSON, msgspec.json.encode(body))
-        else:
-            call.exchange.respond(code, TEXT, f"{reason or 'ok'}\n".encode())
-
-    call.spawn(check)
-
-
-async def _why_unhealthy(call: Call, *, stale: bool) -> str:
-    endpoints = call.api.endpoints
-    if not stale and endpoints.leader is None:
-        return "RAFT NO LEADER"
-    try:
-        await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
-    except CallFailed as error:
-        return f"RANGE ERROR:{error}"
-    return "" if stale or endpoints.is_upgraded else status.NOT_CAPABLE.text
+    """Clients choose features by it. The cluster's has no patch level, as in etcd."""
+    own = call.port.version
+    body = {"etcdserver": own, "etcdcluster": f"{own.rpartition('.')[0]}.0"}
+    call.reply_encoded(msgspec.json.encode(body))

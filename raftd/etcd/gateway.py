@@ -13,12 +13,15 @@ import msgspec
 from raftd.etcd import status
 from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.json_form import first_value, from_json, to_json
-from raftd.etcd.messages import Message
+from raftd.etcd.messages import REPEATED, Message
 from raftd.etcd.method import Kind
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.exchange import Headers
+from raftd.http.output import Pieces
 
 JSON: Headers = ((b"content-type", b"application/json"),)
+_LONGEST_START = 64
+"""Of a message with one repeated field, up to its bracket."""
 _HTTP = {
     Grpc.UNKNOWN: HTTPStatus.INTERNAL_SERVER_ERROR,
     Grpc.INVALID_ARGUMENT: HTTPStatus.BAD_REQUEST,
@@ -30,6 +33,7 @@ _HTTP = {
     Grpc.OUT_OF_RANGE: HTTPStatus.BAD_REQUEST,
     Grpc.UNIMPLEMENTED: HTTPStatus.NOT_IMPLEMENTED,
     Grpc.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
+    Grpc.UNAUTHENTICATED: HTTPStatus.UNAUTHORIZED,
 }
 
 
@@ -42,13 +46,23 @@ class JsonCall(Call):
         return msgspec.json.encode(to_json(message))
 
     @staticmethod
-    def merge(first: bytes, second: bytes) -> bytes:
+    def merge(first: bytes, second: bytes | memoryview) -> bytes:
         return first if second == b"{}" else b"%s,%s" % (first[:-1], memoryview(second)[1:])
 
     @staticmethod
-    def join(parts: list[bytes]) -> bytes:
-        start = parts[0].index(b"[") + 1
-        return b"%s%s]}" % (parts[0][:start], b",".join(part[start:-2] for part in parts))
+    def join(parts: list[Pieces]) -> Pieces:
+        joined = [*parts[0]]
+        for first, *more in parts[1:]:
+            start = bytes(first[:_LONGEST_START]).index(b"[") + 1
+            joined[-1] = memoryview(joined[-1])[:-2]
+            joined += [b",", memoryview(first)[start:], *more]
+        return joined
+
+    @staticmethod
+    def nest(kind: Message, field: str, inner: Pieces) -> Pieces:
+        if f"{kind.DESCRIPTOR.name}.{field}" in REPEATED:
+            return [b'{"%s":[' % field.encode(), *inner, b"]}"]
+        return [b'{"%s":' % field.encode(), *inner, b"}"]
 
     def _next_request(self) -> tuple[Message, int] | None:
         if self.method.kind is Kind.STREAM:
@@ -76,13 +90,13 @@ class JsonCall(Call):
             return None
         return from_json(self.method.request, value), end
 
-    def _respond(self, encoded: bytes) -> bool:
+    def _respond(self, encoded: Pieces) -> bool:
         return self.exchange.respond(200, JSON, encoded)
 
-    def _send(self, encoded: bytes) -> bool:
+    def _send(self, encoded: Pieces) -> bool:
         if not self.exchange.has_begun:
             self.exchange.begin(200, JSON)
-        return self.exchange.send(b'{"result":%s}\n' % encoded)
+        return self.exchange.send(b'{"result":', *encoded, b"}\n")
 
     def _end(self, outcome: Status) -> None:
         http, body = HTTPStatus.OK, b""

@@ -12,12 +12,14 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError
 
+from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind
 from raftd.etcd.status import Failure, Grpc, Status, invalid
-from raftd.http.exchange import Headers
+from raftd.http.exchange import BRIEF_BYTES, Headers
+from raftd.http.output import Pieces
 
 CONTENT_TYPE = b"application/grpc"
 _PREFIX = struct.Struct(">BI")
@@ -25,6 +27,8 @@ _HEADERS: Headers = ((b"content-type", CONTENT_TYPE),)
 _OK: Headers = ((b"grpc-status", b"0"),)
 _UNESCAPED = " " + string.punctuation.replace("%", "")
 _MAX_TEXT = 500
+_HAS_LENGTH = 2
+"""Protobuf's wire type for a message."""
 _COMPRESSED = Status(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; turn it off")
 
 
@@ -38,12 +42,17 @@ class GrpcCall(Call):
         return encoded
 
     @staticmethod
-    def merge(first: bytes, second: bytes) -> bytes:
+    def merge(first: bytes, second: bytes | memoryview) -> bytes:
         return first + second
 
     @staticmethod
-    def join(parts: list[bytes]) -> bytes:
-        return b"".join(parts)
+    def join(parts: list[Pieces]) -> Pieces:
+        return [piece for part in parts for piece in part]
+
+    @staticmethod
+    def nest(kind: Message, field: str, inner: Pieces) -> Pieces:
+        number = kind.DESCRIPTOR.fields_by_name[field].number
+        return [_varint(number << 3 | _HAS_LENGTH) + _varint(sum(map(len, inner))), *inner]
 
     def _next_request(self) -> tuple[Message, int] | None:
         body = self.exchange.body
@@ -63,13 +72,21 @@ class GrpcCall(Call):
             name = self.method.name
             raise invalid(f"this is no request for {name}, or it is nested too deeply") from None
 
-    def _respond(self, encoded: bytes) -> bool:
-        return self.exchange.respond(200, _HEADERS, _PREFIX.pack(0, len(encoded)) + encoded, _OK)
+    def reply(self, response: Message) -> None:
+        encoded = response.SerializeToString()
+        if (size := len(encoded)) > BRIEF_BYTES - _PREFIX.size:
+            self.reply_encoded(encoded)
+        else:
+            self.exchange.respond_briefly(_HEADERS, _PREFIX.pack(0, size) + encoded, _OK)
+            self.api.metrics.requests[self.PROTOCOL][OK] += 1
 
-    def _send(self, encoded: bytes) -> bool:
+    def _respond(self, encoded: Pieces) -> bool:
+        return self.exchange.respond(200, _HEADERS, _framed(encoded), _OK)
+
+    def _send(self, encoded: Pieces) -> bool:
         if not self.exchange.has_begun:
             self.exchange.begin(200, _HEADERS)
-        return self.exchange.send(_PREFIX.pack(0, len(encoded)) + encoded)
+        return self.exchange.send(*_framed(encoded))
 
     def _end(self, outcome: Status) -> None:
         text = quote(outcome.text[:_MAX_TEXT].strip(), _UNESCAPED, errors="replace")
@@ -78,3 +95,13 @@ class GrpcCall(Call):
             self.exchange.end(trailers)
         else:
             self.exchange.respond(200, _HEADERS + trailers, b"")
+
+
+def _framed(message: Pieces) -> Pieces:
+    return [_PREFIX.pack(0, sum(map(len, message))), *message]
+
+
+def _varint(number: int) -> bytes:
+    if number < 0x80:
+        return bytes([number])
+    return bytes([number & 0x7F | 0x80]) + _varint(number >> 7)

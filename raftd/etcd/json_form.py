@@ -117,7 +117,11 @@ def _integer(given: object) -> int:
 def _expected(field: Any) -> str:
     if field.enum_type:
         return f"one of {', '.join(value.name for value in field.enum_type.values)}"
-    kinds = {field.TYPE_BYTES: "a string in base64", field.TYPE_BOOL: "true or false"}
+    kinds = {
+        field.TYPE_BYTES: "a string in base64",
+        field.TYPE_STRING: "a string in UTF-8",
+        field.TYPE_BOOL: "true or false",
+    }
     return kinds.get(field.type, "an integer of 64 bits")
 
 

@@ -12,14 +12,25 @@ from typing import TypeVar
 
 import trio
 
+from raftd.api.access import Action, check
 from raftd.api.answer import Answer
-from raftd.errors import Busy, CallFailed, Code, NoQuorum, OutcomeUnknown, Trimmed
+from raftd.errors import (
+    Busy,
+    CallFailed,
+    Code,
+    Invalid,
+    NoQuorum,
+    NotPermitted,
+    OutcomeUnknown,
+    Refused,
+    Trimmed,
+)
 from raftd.etcd import status
 from raftd.etcd.call import Call
-from raftd.etcd.kv import fill_item, items_of
 from raftd.etcd.lock_guard import predecessor, queue_of
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.operations import key_of as required_key
+from raftd.etcd.responses import fill_item, items_of
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.state_machine.kv.commands import Assign, Condition, Remove, Select, Transaction
 from raftd.state_machine.kv.locks import key_of
@@ -109,11 +120,23 @@ def _still_exists(request: Message) -> Condition:
 
 async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
     """Queue, and return the own key when it is the oldest."""
-    if not lease:
+    check(call.caller, Action.WRITE, name + b"/", prefix=True)
+    is_made_here = not lease
+    if is_made_here:
         held = await call.api.remote_leases.grant(
             DEFAULT_TTL_MS, 0, caller=call.caller, timeout=call.timeout
         )
         lease = held.id
+    try:
+        return await _wait_in_queue(call, name, lease, value)
+    except (Invalid, NotPermitted, Refused):
+        if is_made_here:  # the client never learns of it
+            with suppress(CallFailed):
+                await call.api.leases.revoke(lease, caller=call.caller, timeout=call.timeout)
+        raise
+
+
+async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
     queued = _queue(call, key_of(name, lease), lease, value)
     try:
         with call.port.lasting(call):
@@ -122,7 +145,8 @@ async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item
             while not await _is_first(call, name, own):
                 await call.turn()
     except trio.Cancelled:
-        if not call.port.is_stopping:  # else the client asks another node, and keeps its place
+        # A client that has to ask another node keeps its place.
+        if not (call.port.is_stopping or call.is_sent_away):
             queued.promise.when_done(lambda _: _leave(call, name, queued))
         raise
     except CallFailed as error:

@@ -23,6 +23,7 @@ _ENUMS = {
     "EventType": "PUT DELETE",
     "FilterType": "NOPUT NODELETE",
     "AlarmAction": "GET ACTIVATE DEACTIVATE",
+    "ServingStatus": "UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN",
     "AlarmType": "NONE NOSPACE CORRUPT",
 }
 _MESSAGES = {
@@ -86,7 +87,16 @@ _MESSAGES = {
     "StatusResponse": "Header header, string version, int64 dbSize, uint64 leader,"
     " uint64 raftIndex, uint64 raftTerm, uint64 raftAppliedIndex, string[] errors,"
     " int64 dbSizeInUse, bool isLearner",
+    "SnapshotResponse": "Header header, uint64 remaining_bytes, bytes blob",
+    "HealthRequest": "string service",
+    "HealthResponse": "ServingStatus status",
     "AuthStatusResponse": "Header header, bool enabled, uint64 authRevision",
+    "AuthenticateRequest": "string name, string password",
+    "AuthenticateResponse": "Header header, string token",
+    "StoredUser": "bytes name, bytes password, bytes[] roles, StoredOptions options",
+    "StoredOptions": "bool no_password",
+    "StoredRole": "bytes name, StoredPermission[] permissions",
+    "StoredPermission": "int64 kind, bytes key, bytes range_end",
 }
 REPEATED: set[str] = set()
 """The full names of repeated fields. Each version of protobuf has another way to ask for that."""

@@ -7,10 +7,11 @@ from typing import NoReturn
 
 import msgspec
 
-from raftd.etcd import cluster, kv, leases, locks, status
+from raftd.etcd import auth, cluster, health, kv, leases, locks, metrics
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.method import Kind, Method
+from raftd.etcd.snapshots import snapshot
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.etcd.watch import watch
 
@@ -47,7 +48,7 @@ METHODS = (
     ),
     Method("KV/Txn", "kv/txn", pb.TxnRequest, kv.txn, Kind.QUICK, writes=True),
     Method("KV/Compact", "kv/compaction", pb.CompactionRequest, kv.compact),
-    Method("Watch/Watch", "watch", pb.WatchRequest, watch, Kind.STREAM),
+    Method("Watch/Watch", "watch", pb.WatchRequest, watch, Kind.STREAM, follows=True),
     Method("Lease/LeaseGrant", "lease/grant", pb.LeaseGrantRequest, leases.grant),
     Method("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", pb.Lease, leases.revoke),
     Method("Lease/LeaseKeepAlive", "lease/keepalive", pb.Lease, leases.keep_alive, Kind.STREAM),
@@ -58,28 +59,46 @@ METHODS = (
         leases.time_to_live,
     ),
     Method("Lease/LeaseLeases", "lease/leases kv/lease/leases", pb.Empty, leases.list_leases),
-    Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock),
+    Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock, follows=True),
     Method("Lock/Unlock", "lock/unlock", pb.UnlockRequest, locks.unlock),
     Method(
-        "Election/Campaign", "election/campaign", pb.CampaignRequest, locks.campaign, writes=True
+        "Election/Campaign",
+        "election/campaign",
+        pb.CampaignRequest,
+        locks.campaign,
+        writes=True,
+        follows=True,
     ),
     Method(
         "Election/Proclaim", "election/proclaim", pb.ProclaimRequest, locks.proclaim, writes=True
     ),
     Method("Election/Leader", "election/leader", pb.LeaderRequest, locks.leader),
-    Method("Election/Observe", "election/observe", pb.LeaderRequest, locks.observe, Kind.RESPONSES),
+    Method(
+        "Election/Observe",
+        "election/observe",
+        pb.LeaderRequest,
+        locks.observe,
+        Kind.RESPONSES,
+        follows=True,
+    ),
     Method("Election/Resign", "election/resign", pb.ResignRequest, locks.resign),
     Method("Cluster/MemberList", "cluster/member/list", pb.Empty, cluster.member_list),
     _local("Maintenance/Status", "maintenance/status", cluster.node_status),
     _local("Maintenance/Alarm", "maintenance/alarm", cluster.alarm, pb.AlarmRequest),
     _local("Maintenance/Defragment", "maintenance/defragment", cluster.defragment),
-    _local("Auth/AuthStatus", "auth/status", cluster.auth_status),
-    _failing("Auth/Authenticate", "auth/authenticate", status.NO_AUTHENTICATION),
+    Method("Maintenance/Snapshot", "maintenance/snapshot", pb.Empty, snapshot, Kind.RESPONSES),
+    _local("Auth/AuthStatus", "auth/status", auth.auth_status),
+    Method(
+        "Auth/Authenticate",
+        "auth/authenticate",
+        pb.AuthenticateRequest,
+        auth.authenticate,
+        needs_store=False,
+    ),
     _missing("Cluster/MemberAdd", "cluster/member/add", "use `raftctl members add`"),
     _missing("Cluster/MemberRemove", "cluster/member/remove", "use `raftctl members remove`"),
     _missing("Cluster/MemberUpdate", "cluster/member/update", "use `raftctl members set-address`"),
     _missing("Cluster/MemberPromote", "cluster/member/promote", "use `raftctl members promote`"),
-    _missing("Maintenance/Snapshot", "maintenance/snapshot", "use `raftctl snapshot save`"),
     _missing(
         "Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `raftctl leader transfer`"
     ),
@@ -87,21 +106,27 @@ METHODS = (
     _missing("Maintenance/HashKV", "maintenance/hashkv", _COMPARED),
     _missing("Maintenance/Downgrade", "maintenance/downgrade", "see upgrade.md in raftd's manual"),
 )
-_USERS = _missing("Auth", "", "clients have certificates instead of users; see raftd.toml(5)")
+_USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and rights")
 _NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))
 _NOT_POST = _failing("Other", "", Status(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
 _UNKNOWN = msgspec.structs.replace(
     _missing("this method", "", "the port has a part of etcd's v3 API"),
     kind=Kind.STREAM,  # it may be one, whose client waits for an answer before it ends
 )
-_PACKAGES = {"Lock": "v3lockpb", "Election": "v3electionpb"}
+HEALTH = (
+    Method("Health/Check", "", pb.HealthRequest, health.grpc_check, needs_store=False),
+    Method(
+        "Health/Watch", "", pb.HealthRequest, health.grpc_watch, Kind.RESPONSES, needs_store=False
+    ),
+)
+_PACKAGES = {"Health": "grpc.health.v1", "Lock": "v3lockpb", "Election": "v3electionpb"}
 
 
 def grpc_path(method: Method) -> str:
     return f"/{_PACKAGES.get(method.name.partition('/')[0], 'etcdserverpb')}.{method.name}"
 
 
-_GRPC = {grpc_path(method).encode(): method for method in METHODS}
+_GRPC = {grpc_path(method).encode(): method for method in METHODS + HEALTH}
 _POSTS = {
     f"/{version}/{path}".encode(): method
     for method in METHODS
@@ -110,7 +135,9 @@ _POSTS = {
 }
 _PAGES = {
     b"/version": _local("Version", "", cluster.version),
-    **dict.fromkeys((b"/health", b"/readyz", b"/livez"), _local("Health", "", cluster.health)),
+    b"/metrics": _local("Metrics", "", metrics.page),
+    b"/health": _local("Health", "", health.health),
+    **dict.fromkeys(map(str.encode, health.PATHS), _local("Health", "", health.checks)),
 }
 
 

@@ -69,7 +69,7 @@ def remove_of(request: Message) -> Remove:
     return Remove(key_of(request), request.range_end, request.prev_kv)
 
 
-def _condition_of(compare: Message) -> Condition:
+def condition_of(compare: Message) -> Condition:
     target: int = compare.target
     result: int = compare.result
     if not (0 <= target < len(_SUBJECTS) and 0 <= result < len(_SIGNS)):
@@ -95,7 +95,7 @@ class Translation:
             raise Failure(status.TOO_MANY_OPERATIONS)
         self.is_serializable &= bool(request.success or request.failure)
         return Transaction(
-            tuple(map(_condition_of, request.compare)),
+            tuple(map(condition_of, request.compare)),
             tuple(map(self._operation, request.success)),
             tuple(map(self._operation, request.failure)),
         )

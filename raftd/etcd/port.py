@@ -12,13 +12,16 @@ import trio
 from raftd.api.api import Api
 from raftd.api.limits import Limits
 from raftd.config.etcd import Etcd
-from raftd.etcd import methods, status
+from raftd.etcd import kv, methods, status
 from raftd.etcd.admission import Admission
+from raftd.etcd.attempts import Attempts
 from raftd.etcd.call import Call
+from raftd.etcd.callers import Callers
 from raftd.etcd.gate import Gate
 from raftd.etcd.gateway import JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
+from raftd.etcd.short import ShortPath
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
@@ -46,23 +49,28 @@ class Port:
         self.crowd = Crowd(scheduler)
         self.gate = Gate(scheduler)
         self.encoding = trio.Lock()
-        """One thread at a time encodes a large response."""
+        """One call at a time encodes a large response."""
         self.is_stopping = False
+        self.version = settings.version
         limits = Limits(settings.connections, in_flight=STREAMS, memory_bytes=MEMORY_BYTES)
         self.listener = Listener(scheduler, self._handle, limits, Http2)
         self._settings = settings
         self.admission = Admission(api, self.listener, settings, data_dir)
+        self.callers = Callers(api, self.admission, self.listener)
+        self.attempts = Attempts()
         self._lasting: set[Call] = set()
         ids = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
         self._response = pb.HeaderResponse(header=ids)
         self._header = self._response.header
         self._encoded = b""
         self._encoded_for: object = None
+        self.short = ShortPath(self, kv.read)
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
         async with trio.open_nursery() as nursery:
             await self.admission.start(nursery)
+            nursery.start_soon(self.callers.keep_tokens)
             await nursery.start(self.listener.serve, self._settings.listen)
             log.info("serving etcd's API at %s", ", ".join(map(str, self._settings.listen)))
             task_status.started()
@@ -79,9 +87,9 @@ class Port:
             exchange.refuse(403, "raftd takes no requests from web pages")
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
             method = methods.for_http(exchange.method, exchange.path)
-            JsonCall(self, exchange, method, caller).begin()
+            self.callers.begin(JsonCall(self, exchange, method, caller))
         elif b":path" in headers and exchange.method == b"POST":
-            GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller).begin()
+            self.callers.begin(GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller))
         else:
             exchange.refuse(400, "gRPC needs HTTP/2 and POST")
 
@@ -115,6 +123,8 @@ class Port:
         while True:
             await trio.sleep(endpoints.election_timeout)
             leaderless = 0 if endpoints.leader else leaderless + 1
+            for call in self._lasting:
+                call.end_if_stuck()
             if not endpoints.serves_clients:
                 for call in self._lasting:
                     call.end(status.STOPPED)

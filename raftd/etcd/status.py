@@ -28,11 +28,13 @@ class Grpc(IntEnum):
     OUT_OF_RANGE = 11
     UNIMPLEMENTED = 12
     UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
 
 
 RESULTS = dict.fromkeys(Grpc, requests.REJECTED) | {
     Grpc.OK: requests.OK,
     Grpc.PERMISSION_DENIED: requests.DENIED,
+    Grpc.UNAUTHENTICATED: requests.DENIED,
     Grpc.DEADLINE_EXCEEDED: requests.UNAVAILABLE,
     Grpc.UNAVAILABLE: requests.UNAVAILABLE,
 }
@@ -71,6 +73,10 @@ DEADLINE = Status(Grpc.DEADLINE_EXCEEDED, "context deadline exceeded")
 LEASE_NOT_FOUND = _etcd(Grpc.NOT_FOUND, "requested lease not found")
 DENIED = _etcd(Grpc.PERMISSION_DENIED, "permission denied")
 NO_AUTHENTICATION = _etcd(Grpc.FAILED_PRECONDITION, "authentication is not enabled")
+WRONG_PASSWORD = _etcd(Grpc.INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
+NO_LOGIN = _etcd(Grpc.INVALID_ARGUMENT, "user name is empty")
+INVALID_TOKEN = _etcd(Grpc.UNAUTHENTICATED, "invalid auth token")
+TOO_MANY_REQUESTS = _etcd(Grpc.RESOURCE_EXHAUSTED, "too many requests")
 TTL_TOO_LARGE = _etcd(Grpc.OUT_OF_RANGE, "too large lease TTL")
 NO_LEADER = _etcd(Grpc.UNAVAILABLE, "no leader")
 TIMED_OUT = _etcd(Grpc.UNAVAILABLE, "request timed out")
@@ -98,6 +104,12 @@ _WITH_OWN_TEXT: dict[str, Grpc] = {
     Code.TOO_MANY_KEYS: Grpc.INVALID_ARGUMENT,
     Code.READS_TOO_MUCH: Grpc.RESOURCE_EXHAUSTED,
 }
+
+
+def as_reason(outcome: Status) -> str:
+    """The `cancel_reason` of a watch."""
+    code = outcome.code.name.title().replace("_", "")
+    return f"rpc error: code = {code} desc = {outcome.text}"
 
 
 def status_of(error: Exception) -> Status:

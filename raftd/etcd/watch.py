@@ -16,7 +16,7 @@ from raftd.errors import Busy, CallFailed, Trimmed
 from raftd.etcd.call import OUT_OF_MEMORY, Call
 from raftd.etcd.events import Events, Format
 from raftd.etcd.messages import ONEOF, Message, pb
-from raftd.etcd.status import Failure, Grpc, status_of
+from raftd.etcd.status import Failure, Grpc, as_reason, status_of
 from raftd.scheduler.crowd import Signal
 
 NO_WATCH = -1
@@ -47,12 +47,16 @@ class _Stream:
     def __init__(self, call: Call) -> None:
         self.call = call
         self.barrier: float = math.inf
+        """The revision with which a progress request is about to be answered."""
         self.held_back: list[Signal] = []
+        """Wakes the watches whose next events are beyond the barrier."""
         self._awaited: _Watcher | None = None
+        """The watch that has to reach the barrier next."""
         self._has_reached = trio.Event()
         self._watchers: dict[int, _Watcher] = {}
         self._next_id = 0
         self._begun = 0
+        """The last revision that a watch has found room for."""
         self._queue = trio.StrictFIFOLock()
 
     @property
@@ -126,8 +130,12 @@ class _Stream:
             self.reached(watcher, math.inf)
 
     async def report_progress(self) -> None:
-        """As in etcd, a stream without watches gets no answer."""
-        self.barrier = revision = self.call.api.intervals.revision
+        """As in etcd, there is no answer if the stream has no watch, or one that is ahead of this
+        node: its client would resume from the older revision, and get events twice."""
+        revision = self.call.api.intervals.revision
+        if any(watcher.position > revision for watcher in self._watchers.values()):
+            return
+        self.barrier = revision
         for watcher in list(self._watchers.values()):
             if (
                 not watcher.is_cancelled
@@ -168,7 +176,7 @@ class _Watcher:
             previous=request.prev_kv,
             caller=call.caller,
             encode=Format(
-                call.encode,
+                type(call),
                 puts=pb.FilterType.NOPUT not in request.filters,
                 deletions=pb.FilterType.NODELETE not in request.filters,
                 previous=request.prev_kv,
@@ -248,9 +256,9 @@ class _Watcher:
         while (later := self.watch.next_if(fits)) is not None:
             parts += later.parts
             revision, left = later.revision, left - later.size
-        return (
-            events if revision == events.revision else Events(revision, (stream.call.join(parts),))
-        )
+        if revision == events.revision:
+            return events
+        return Events(revision, ([b"".join(stream.call.join(parts))],))
 
     def _send_now(self, changes: list[Events]) -> bool:
         if not self._stream.takes_now(changes[-1].revision):
@@ -262,9 +270,9 @@ class _Watcher:
     def _send(self, events: Events) -> None:
         call = self._stream.call
         if not self.is_cancelled:
-            for part in events.parts:
+            for first, *more in events.parts:
                 header = call.port.encoded_header(call.encode, events.revision)
-                call.send_now(call.merge(call.merge(header, self._encoded_id), part))
+                call.send_now(call.merge(call.merge(header, self._encoded_id), first), *more)
             self._move(events.revision)
 
     def _move(self, revision: int) -> None:
@@ -277,5 +285,4 @@ def _reason_of(error: CallFailed) -> str:
     outcome = status_of(error)
     if outcome.code is Grpc.UNAVAILABLE:
         raise Failure(outcome)
-    code = outcome.code.name.title().replace("_", "")
-    return f"rpc error: code = {code} desc = {outcome.text}"
+    return as_reason(outcome)

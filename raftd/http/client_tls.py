@@ -17,11 +17,18 @@ _UNKNOWN = {2, 18, 19, 20, 21}
 
 
 class ClientTls(Tls):
-    """It accepts the `listed` certificates, and those from the authority of `credentials`."""
+    """It accepts the `listed` certificates, and those from the authority of `credentials`. If
+    certificates are `optional`, it also accepts a client that shows none."""
 
-    def __init__(self, credentials: Credentials, listed: dict[bytes, str]) -> None:
+    def __init__(
+        self, credentials: Credentials, listed: dict[bytes, str], *, optional: bool = False
+    ) -> None:
         super().__init__(credentials, None)
         self.set_trust(Trust(listed))
+        self._optional = optional
+
+    def context(self, protocol: int, mode: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
+        return super().context(protocol, ssl.CERT_OPTIONAL if self._optional else mode)
 
     @property
     def unknown(self) -> str:
@@ -35,14 +42,16 @@ class ClientTls(Tls):
 
     def name_of(self, sock: ssl.SSLSocket) -> str:
         """Who has made this handshake. Raises ssl.SSLError if the client is not accepted."""
+        if self._optional and sock.getpeercert(binary_form=True) is None:
+            return ""
         try:
             chain, details = verified_chain(sock)
             if (name := self.trust.listed.get(chain[0])) is not None:
-                why = self._withdrawn(chain[0], details[0]["notAfter"])
+                why = self._withdrawn(chain[0])
             else:
                 name = name_in(details[0])
                 session = Session(self.own, chain, Certified(name))
-                why = self._objection(session) or self._untimely(chain, details)
+                why = self._objection(session) or self._untimely(chain)
         except (WrongCertificate, ValueError) as error:
             name, why = "", str(error)
         if why is not None:
@@ -51,10 +60,9 @@ class ClientTls(Tls):
             raise refusal
         return name
 
-    def _withdrawn(self, listed: bytes, expires: str) -> str | None:
+    def _withdrawn(self, listed: bytes) -> str | None:
         """Its start does not count: the host that has just made it may have a faster clock."""
-        if any(each.contains(x509.certificate(listed)) for each in self._revoked):
+        issued = x509.certificate(listed)
+        if any(each.contains(issued) for each in self._revoked):
             return revocation.REVOKED
-        return (
-            "certificate has expired" if time.time() > ssl.cert_time_to_seconds(expires) else None
-        )
+        return "certificate has expired" if time.time() > issued.end else None

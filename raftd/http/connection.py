@@ -62,6 +62,9 @@ class Session(Protocol):
 
     def receive(self, data: bytes) -> None: ...
 
+    def end_input(self) -> None:
+        """The client has left, or has closed only its own direction."""
+
     def take_output(self) -> bytes:
         """About WRITE_BYTES at most."""
 
@@ -111,6 +114,10 @@ class Connection:
         self._held += size
         return True
 
+    def give_back(self, size: int) -> None:
+        self._memory.free += size
+        self._held -= size
+
     def queue(self, size: int) -> bool:
         """Count unsent bytes. A few always fit, so that a write or an error gets its answer."""
         if size <= EXCHANGE_BYTES:
@@ -154,21 +161,30 @@ class Connection:
         return self._session is None or self._session.wants_input
 
     def take_turn(self) -> int:
+        """It reads until nothing is left, so that calls begin together: a read of TLS returns only
+        one record, and a client may send one for each request."""
         cost = 0
         try:
-            if not self.news and self._may_read:
-                cost = self._shake_hands() if self._shakes_hands else self._read()
-            batch = list(islice(self.news, _CALLS_PER_TURN))
-            for exchange in batch:
-                self.news.pop(exchange, None)
-                exchange.tell(self._listener.handler)
-            cost = max(cost, len(batch))
+            cost = self._step()
+            while cost < _CALLS_PER_TURN and self._may_read and not self._shakes_hands:
+                cost += self._step() or 1
         except (BlockingIOError, ssl.SSLWantReadError):
             pass
         except Exception as error:
             self._fail(error)
         self.resume()
         return cost
+
+    def _step(self) -> int:
+        """Read once, unless requests wait, and pass on what has arrived. Returns the cost."""
+        cost = 0
+        if not self.news and self._may_read:
+            cost = self._shake_hands() if self._shakes_hands else self._read()
+        batch = list(islice(self.news, _CALLS_PER_TURN))
+        for exchange in batch:
+            self.news.pop(exchange, None)
+            exchange.tell(self._listener.handler)
+        return max(cost, len(batch))
 
     def _shake_hands(self) -> int:
         assert isinstance(self._socket, ssl.SSLSocket)
@@ -191,7 +207,10 @@ class Connection:
     def _read(self) -> int:
         data = self._socket.recv(READ_BYTES)
         if not data:
-            self.close()
+            if self._session is None:
+                self.close()
+            else:
+                self._session.end_input()
             return 0
         if self._session is None:
             data = self._first_bytes + data

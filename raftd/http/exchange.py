@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from raftd.api.limits import LITTLE
+from raftd.http.output import Pieces
 
 if TYPE_CHECKING:
     from raftd.http.connection import Connection
@@ -22,8 +23,12 @@ TEXT: Headers = ((b"content-type", b"text/plain; charset=utf-8"),)
 MAX_HEADER_BYTES = 16 << 10
 EXCHANGE_BYTES = 8 << 10
 """What an exchange counts for in the budget, besides its headers and bodies."""
+BRIEF_BYTES = 2 << 10
+"""That includes a response of this size: see `respond_briefly`."""
 ROOM_BYTES = 256 << 10
 """A response with so many unsent bytes has no room for more."""
+BACKLOG_BYTES = 32 << 10
+"""The client of a stream has to wait while so many of its bytes are not consumed."""
 NO_MEMORY = "the memory for the clients of this port is used up; try again later"
 
 
@@ -32,6 +37,8 @@ class Exchange(ABC):
 
     is_complete = False
     """The whole request has arrived."""
+    is_stream = False
+    """The handler consumes the body as it comes, in messages of less than BACKLOG_BYTES."""
     has_begun = False
     is_gone = False
     """The response has ended, or the client no longer wants it."""
@@ -62,6 +69,10 @@ class Exchange(ABC):
         self._held = held
 
     # ---- the request
+
+    @property
+    def is_backed_up(self) -> bool:
+        return self.is_stream and len(self.body) >= BACKLOG_BYTES and not self.is_gone
 
     def expect_more(self) -> None:
         """A message is incomplete. It becomes a `problem` if the rest takes too long."""
@@ -96,18 +107,26 @@ class Exchange(ABC):
     def release(self) -> None:
         self._users -= 1
         if not self._users:
-            self.connection.take(-self._held)
+            self.connection.give_back(self._held)
 
     # ---- the response
 
-    def respond(self, status: int, headers: Headers, body: bytes, trailers: Headers = ()) -> bool:
+    def respond(
+        self, status: int, headers: Headers, body: bytes | Pieces, trailers: Headers = ()
+    ) -> bool:
         """Returns False, and sends nothing, if the budget has no room for `body`."""
         if not self.is_gone:
-            if not self.reserve(len(body)):
+            if not isinstance(body, list):
+                body = [body] if body else []
+            if not self.reserve(sum(map(len, body))):
                 return False
             self.has_begun = self.is_gone = True
             self._respond(status, headers, body, trailers)
         return True
+
+    def respond_briefly(self, headers: Headers, body: bytes, trailers: Headers) -> None:
+        """A success with a body of 1 to BRIEF_BYTES, for which there is always room."""
+        self.respond(200, headers, body, trailers)
 
     def refuse(self, status: int, text: str) -> None:
         self.respond(status, TEXT, f"{text}\n".encode())
@@ -117,12 +136,12 @@ class Exchange(ABC):
             self.has_begun = True
             self._begin(status, headers)
 
-    def send(self, data: bytes) -> bool:
+    def send(self, *pieces: bytes | memoryview) -> bool:
         """Returns False like `respond`. The sender waits for room before it sends more."""
         if not self.is_gone:
-            if not self.reserve(len(data)):
+            if not self.reserve(sum(map(len, pieces))):
                 return False
-            self._send(data)
+            self._send([*pieces])
         return True
 
     def end(self, trailers: Headers = ()) -> None:
@@ -155,13 +174,13 @@ class Exchange(ABC):
         self.sent(self.unsent)
 
     @abstractmethod
-    def _respond(self, status: int, headers: Headers, body: bytes, trailers: Headers) -> None: ...
+    def _respond(self, status: int, headers: Headers, body: Pieces, trailers: Headers) -> None: ...
 
     @abstractmethod
     def _begin(self, status: int, headers: Headers) -> None: ...
 
     @abstractmethod
-    def _send(self, data: bytes) -> None: ...
+    def _send(self, pieces: Pieces) -> None: ...
 
     @abstractmethod
     def _end(self, trailers: Headers) -> None: ...

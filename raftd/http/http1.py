@@ -6,28 +6,45 @@ The response may begin before the request is complete, and each `send` is one ch
 from __future__ import annotations
 
 from http import HTTPStatus
+from typing import cast
 
 import h11
 
 from raftd.http.connection import READ_BYTES, WRITE_BYTES, Connection
 from raftd.http.exchange import EXCHANGE_BYTES, MAX_HEADER_BYTES, NO_MEMORY, TEXT, Exchange, Headers
-from raftd.http.output import Output
+from raftd.http.output import Output, Pieces
+
+
+class _Chunk:
+    """h11 passes it through, and asks only for its length."""
+
+    def __init__(self, pieces: Pieces) -> None:
+        self.pieces = pieces
+
+    def __len__(self) -> int:
+        return sum(map(len, self.pieces))
 
 
 class _Exchange(Exchange):
     session: Http1
 
-    def _respond(self, status: int, headers: Headers, body: bytes, trailers: Headers) -> None:
-        self._begin(status, (*headers, (b"content-length", b"%d" % len(body))))
+    def consume(self, size: int) -> None:
+        was_backed_up = self.is_backed_up
+        super().consume(size)
+        if was_backed_up and not self.is_backed_up:
+            self.connection.resume()
+
+    def _respond(self, status: int, headers: Headers, body: Pieces, trailers: Headers) -> None:
+        self._begin(status, (*headers, (b"content-length", b"%d" % sum(map(len, body)))))
         self._send(body)
         self._end(trailers)
 
     def _begin(self, status: int, headers: Headers) -> None:
         self.session.send(_response(status, headers))
 
-    def _send(self, data: bytes) -> None:
-        if data and self.method != b"HEAD":
-            self.session.send(h11.Data(data))
+    def _send(self, pieces: Pieces) -> None:
+        if any(pieces) and self.method != b"HEAD":
+            self.session.send(h11.Data(cast("bytes", _Chunk(pieces))))
 
     def _end(self, trailers: Headers) -> None:
         self.session.send(h11.EndOfMessage())
@@ -43,6 +60,7 @@ class Http1:
         """For headers, or for the rest of a request that has its response."""
         self._is_stopping = False
         self._is_broken = False
+        self._input_has_ended = False
 
     @property
     def is_busy(self) -> bool:
@@ -55,6 +73,8 @@ class Http1:
     @property
     def wants_input(self) -> bool:
         """It reads on during a response, to notice when the client leaves."""
+        if self._input_has_ended or (self._exchange is not None and self._exchange.is_backed_up):
+            return False
         if self._exchange is not None and self._exchange.is_complete:
             return len(self._h11.trailing_data[0]) < READ_BYTES
         return not self.is_over
@@ -62,6 +82,19 @@ class Http1:
     def receive(self, data: bytes) -> None:
         self._h11.receive_data(data)
         self._parse()
+
+    def end_input(self) -> None:
+        """Simple health checks close their direction after the request. Other requests may wait for
+        ever, so there this means that the client has left, unless the response is complete."""
+        self._input_has_ended = True
+        exchange = self._exchange
+        is_owed = (
+            exchange is not None
+            and exchange.is_complete
+            and (exchange.is_gone or exchange.method in {b"GET", b"HEAD"})
+        )
+        if not is_owed:
+            self._connection.close()
 
     def _parse(self) -> None:
         try:
@@ -85,7 +118,17 @@ class Http1:
     def _open(self, request: h11.Request) -> None:
         self._waiting_since = None
         headers = dict(request.headers)
-        held = EXCHANGE_BYTES + 128 * len(headers)
+        # h11 limits only headers whose end it has not seen yet.
+        size = len(request.target) + sum(
+            len(name) + len(text) + 4 for name, text in request.headers
+        )
+        if size > MAX_HEADER_BYTES:
+            self._break_off(431, f"the headers have more than {MAX_HEADER_BYTES} bytes")
+            return
+        if request.method == b"CONNECT":
+            self._break_off(501, "this is no proxy")
+            return
+        held = EXCHANGE_BYTES + size + 128 * len(headers)
         if not self._connection.take(held):
             self._break_off(503, NO_MEMORY)
             return
@@ -101,7 +144,8 @@ class Http1:
 
     def send(self, event: h11.Event) -> None:
         for data in self._h11.send_with_data_passthrough(event) or ():
-            self._output.extend(data)
+            for piece in data.pieces if isinstance(data, _Chunk) else (data,):
+                self._output.extend(piece)
         self._connection.flush_soon()
 
     def take_output(self) -> bytes:
@@ -119,7 +163,7 @@ class Http1:
     def _next_request(self) -> None:
         self.close()
         self._waiting_since = None
-        if self._h11.our_state is self._h11.their_state is h11.DONE:
+        if self._h11.our_state is self._h11.their_state is h11.DONE and not self._input_has_ended:
             self._h11.start_next_cycle()
             self._parse()
         else:

@@ -4,7 +4,7 @@ The library checks frames, does HPACK and flow control, and ends floods of contr
 callbacks only take notes: handlers run after it has returned.
 
 Each stream may send 64 KiB. Only a few at a time get a window for more, so many large requests on
-one connection wait in the client's memory.
+one connection wait in the client's memory. So do the messages of a stream whose handler is behind.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ from __future__ import annotations
 import math
 import struct
 from ctypes import byref, c_void_p
+from functools import partial
 from typing import Any
 
 from raftd.http import nghttp2
 from raftd.http.connection import WRITE_BYTES, Connection
-from raftd.http.exchange import EXCHANGE_BYTES, MAX_HEADER_BYTES, Exchange, Headers
-from raftd.http.output import Output
+from raftd.http.exchange import EXCHANGE_BYTES, MAX_HEADER_BYTES
+from raftd.http.stream import Stream
 
 LARGE_STREAMS = 8
 _LARGE_BYTES = 32 << 10
@@ -26,58 +27,12 @@ _CONNECTION_WINDOW = 4 << 20
 _FIELD_BYTES = 32  # what a header counts for besides its name and value: RFC 9113, 6.5.2
 
 
-class _Stream(Exchange):
-    session: Http2
-    id: int
-    output: Output
-    trailers: Headers = ()
-    is_deferred = False
-    """The library has found `output` empty, and must be told of more."""
-    uncredited = 0
-    """Bytes that have arrived and were not given back to the stream's window."""
-    stalled_since: float | None = None
-
-    def consume(self, size: int) -> None:
-        super().consume(size)
-        if not (self.is_complete or self.is_gone) and self.uncredited:
-            self.session.owed[self] = None
-            self.connection.flush_soon()
-
-    def _respond(self, status: int, headers: Headers, body: bytes, trailers: Headers) -> None:
-        if (body or trailers) and self.method != b"HEAD":
-            self._begin(status, headers)
-            self.output.extend(body)
-            self.trailers = trailers
-        else:
-            self._submit(status, headers, None)
-            self.session.answered(self)
-
-    def _begin(self, status: int, headers: Headers) -> None:
-        self._submit(status, headers, _PROVIDER)
-
-    def _submit(self, status: int, headers: Headers, provider: object) -> None:
-        fields, count = nghttp2.fields(headers, status)
-        nghttp2.submit_response(self.session.pointer, self.id, fields, count, provider)
-        self.connection.flush_soon()
-
-    def _send(self, data: bytes) -> None:
-        self.output.extend(data)
-        if self.is_deferred:
-            self.is_deferred = False
-            nghttp2.resume_data(self.session.pointer, self.id)
-        self.connection.flush_soon()
-
-    def _end(self, trailers: Headers) -> None:
-        self.trailers = trailers
-        self._send(b"")
-
-
 class Http2:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self.streams: dict[int, _Stream] = {}
-        self.closed: list[_Stream] = []
-        self.owed: dict[_Stream, None] = {}
+        self.streams: dict[int, Stream] = {}
+        self.closed: list[Stream] = []
+        self.owed: dict[Stream, None] = {}
         """Streams whose windows may have to be opened."""
         self.headers: dict[bytes, bytes] = {}
         """Those that are arriving. Blocks of headers are never interleaved."""
@@ -85,7 +40,7 @@ class Http2:
         self.newest_id = 0
         self.uncredited = 0
         self.wants_input = True
-        self._large: set[_Stream] = set()
+        self._large: set[Stream] = set()
         self._answered_early: list[int] = []
         self._frame: Any = nghttp2.BYTES()
         self.pointer = c_void_p()
@@ -117,18 +72,21 @@ class Http2:
         self._close_streams()
         self.connection.flush_soon()
 
-    def open(self, stream_id: int) -> _Stream | None:
+    def end_input(self) -> None:
+        self.connection.close()
+
+    def open(self, stream_id: int) -> Stream | None:
         headers, held = self.headers, EXCHANGE_BYTES + 3 * self.header_bytes
         if not self.connection.take(held):
             nghttp2.submit_rst_stream(self.pointer, 0, stream_id, nghttp2.REFUSED_STREAM)
             return None
         method, path = headers.get(b":method", b""), headers.get(b":path", b"")
-        stream = self.streams[stream_id] = _Stream(self.connection, method, path, headers, held)
-        stream.session, stream.id, stream.output = self, stream_id, Output()
+        stream = self.streams[stream_id] = Stream(self.connection, method, path, headers, held)
+        stream.session, stream.id = self, stream_id
         self.connection.news[stream] = None
         return stream
 
-    def answered(self, stream: _Stream) -> None:
+    def answered(self, stream: Stream) -> None:
         """The library has the whole response. When that is sent, the client is told to stop
         sending: RFC 9113, 8.1."""
         if not stream.is_complete:
@@ -137,12 +95,11 @@ class Http2:
     def take_output(self) -> bytes:
         if self.owed:
             self._open_windows()
-        frames, size, frame = [], 0, byref(self._frame)
-        while size < WRITE_BYTES:
-            length = nghttp2.mem_send(self.pointer, frame)
-            if length > 0:
-                frames.append(self._frame[:length])
-                size += length
+        frames, frame = bytearray(), self._frame
+        send = partial(nghttp2.mem_send, self.pointer, byref(frame))
+        while len(frames) < WRITE_BYTES:
+            if (length := send()) > 0:
+                frames += frame[:length]
             elif length < 0:
                 raise ConnectionAbortedError
             elif not self._answered_early:
@@ -150,11 +107,14 @@ class Http2:
             elif (stream_id := self._answered_early.pop()) in self.streams:
                 nghttp2.submit_rst_stream(self.pointer, 0, stream_id, nghttp2.NO_ERROR)
         self._close_streams()
-        return b"".join(frames)
+        return bytes(frames)
 
     def _open_windows(self) -> None:
         self._large = {each for each in self._large if len(each.body) >= _LARGE_BYTES}
         for stream in list(self.owed):
+            if stream.is_backed_up:
+                del self.owed[stream]  # until its handler consumes something
+                continue
             if len(stream.body) >= _LARGE_BYTES and stream not in self._large:
                 if len(self._large) >= LARGE_STREAMS:
                     stream.waiting_since = None  # it is not the client that is slow
@@ -171,7 +131,6 @@ class Http2:
             stream = self.closed.pop()
             self.owed.pop(stream, None)
             self._large.discard(stream)
-            stream.output.clear()
             stream.close()
 
     def check(self, now: float) -> None:
@@ -226,14 +185,16 @@ def _on_header(
 
 def _on_frame(_: int, address: int, session: Http2) -> int:
     frame = nghttp2.FrameHeader.from_address(address)
-    if frame.type > nghttp2.HEADERS:
+    kind, stream_id = frame.type, frame.stream_id
+    if kind > nghttp2.HEADERS:
         return 0
-    stream = session.streams.get(frame.stream_id)
-    if stream is None and frame.type == nghttp2.HEADERS and frame.stream_id > session.newest_id:
-        session.newest_id = frame.stream_id
-        stream = session.open(frame.stream_id)
+    stream = session.streams.get(stream_id)
     if stream is None:
-        return 0
+        if kind != nghttp2.HEADERS or stream_id <= session.newest_id:
+            return 0
+        session.newest_id = stream_id
+        if (stream := session.open(stream_id)) is None:
+            return 0
     if frame.flags & nghttp2.FLAG_END_STREAM:
         stream.is_complete = True
         session.connection.news[stream] = None
@@ -258,30 +219,7 @@ def _on_close(_: int, stream_id: int, _error: int, session: Http2) -> int:
     return 0
 
 
-def _read(
-    _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
-) -> int:
-    stream = session.streams[stream_id]
-    data = stream.output.take(most)
-    if stream.is_gone and not stream.output:
-        if stream.trailers:
-            flags[0] = nghttp2.DATA_FLAG_EOF | nghttp2.DATA_FLAG_NO_END_STREAM
-            nghttp2.submit_trailer(session.pointer, stream_id, *nghttp2.fields(stream.trailers))
-        else:
-            flags[0] = nghttp2.DATA_FLAG_EOF
-        session.answered(stream)
-    elif not data:
-        stream.is_deferred = True
-        return nghttp2.ERR_DEFERRED
-    size = len(data)
-    nghttp2.memmove(buffer, data, size)
-    stream.sent(size)
-    stream.stalled_since = None
-    return size
-
-
 _OPTIONS = nghttp2.options()
-_PROVIDER = byref(nghttp2.DataProvider(None, nghttp2.READ(_read)))
 _CALLBACKS = nghttp2.callbacks(
     on_begin_headers=_on_begin_headers,
     on_header=_on_header,

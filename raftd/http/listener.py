@@ -35,13 +35,11 @@ log = logging.getLogger("raftd.http")
 _ACCEPTED_AT_ONCE = 16
 _RETRY_INTERVAL = 0.05
 _WARNING_INTERVAL = 60.0
+_TCP_NOTSENT_LOWAT = 25
+"""From <linux/tcp.h>. A Python that was built for old kernels lacks the name."""
 _OPTIONS = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-    (
-        socket.IPPROTO_TCP,
-        socket.TCP_NOTSENT_LOWAT,
-        128 << 10,
-    ),  # the kernel's memory is bounded, too
+    (socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, 128 << 10),  # the kernel's memory is bounded, too
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),  # a host that is gone is noticed in two minutes
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 10),

@@ -10,7 +10,13 @@ from raftd.config import x509
 
 
 def name_in(certificate: Mapping[str, Any]) -> str:
-    """The common name, or else the first alternative name. `certificate` is from getpeercert()."""
+    """The common name, or else the first alternative name. `certificate` is from getpeercert().
+
+    Raises ValueError for several common names: programs disagree on which one counts."""
+    if len(set(x509.common_names(certificate))) > 1:
+        raise ValueError(
+            "its certificate has several common names; list it with `raftctl clients add NAME FILE`"
+        )
     others = [name for _, name in certificate.get("subjectAltName", ()) if isinstance(name, str)]
     name = next(iter(x509.common_names(certificate) or others), "")
     return name if 0 < len(name) <= MAX_NAME and name.isprintable() else UNNAMED

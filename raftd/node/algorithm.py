@@ -20,10 +20,14 @@ from raftd.raft.messages import (
     TimeoutNowRequest,
 )
 from raftd.raft.raft import Raft
+from raftd.raft.read_index import Witness
 from raftd.raft.state import SnapshotMetadata
 from raftd.raft.update import Update
 from raftd.raft.view import View
 from raftd.scheduler.scheduler import Call, Scheduler
+from raftd.state_machine import features
+
+_NO_WITNESS = Witness("", 0, 0)
 
 
 class Algorithm:
@@ -81,11 +85,34 @@ class Algorithm:
     def rank(self, ranks: Mapping[str, int]) -> None:
         self._raft.rank(ranks)
 
-    def read_index(self, follower: str = "") -> int:
+    def reached_level(self, level: int) -> None:
+        """The state has this feature level."""
+        if level >= features.RELEASE_0_3:
+            self._raft.use_shortcuts()
+
+    def read_index(self, witness: Witness | None, *, needs_index: bool) -> int:
         """Raises NotLeader."""
-        ticket = self._raft.read_index(trio.current_time(), follower)
+        ticket = self._raft.read_index(trio.current_time(), witness, needs_index=needs_index)
         self.changed()
         return ticket
+
+    def hurry(self, follower: str) -> None:
+        self._raft.hurry(trio.current_time(), follower)
+        self.changed()
+
+    def expect_promise(self, follower: str) -> bool:
+        return self._raft.expect_promise(follower)
+
+    def promise(self, follower: str, index: int) -> bool:
+        return self._raft.promise(follower, index)
+
+    def promised(self, term: int, index: int) -> None:
+        self._raft.promised(term, index)
+        self.changed()
+
+    def witness(self) -> Witness:
+        """Before the cluster knows witnesses, one of no term."""
+        return self._raft.witness() if self.state.has_shortcuts else _NO_WITNESS
 
     def transfer_leadership(self, target: str | None, reason: str = "transfer") -> str:
         """Raises NotLeader, Busy, TransferRefused."""
@@ -96,6 +123,10 @@ class Algorithm:
 
     def set_may_lead(self, may_lead: bool) -> None:
         self._raft.set_may_lead(trio.current_time(), may_lead)
+        self.changed()
+
+    def set_reluctant(self, is_reluctant: bool) -> None:
+        self._raft.set_reluctant(trio.current_time(), is_reluctant)
         self.changed()
 
     def snapshot_taken(self, metadata: SnapshotMetadata, compact_index: int) -> None:

@@ -14,6 +14,7 @@ import trio
 from trio.lowlevel import ParkingLot
 
 from raftd.node.algorithm import Algorithm
+from raftd.node.clock import Clock
 from raftd.node.health import Health
 from raftd.node.timings import Timings
 from raftd.raft.state import Settings
@@ -40,7 +41,7 @@ class NodeSettings(msgspec.Struct, frozen=True):
     feature_level: int = features.SUPPORTED
     """The feature level that this node reports as supported."""
     priority: int = 1
-    """How much this node should lead, compared with the others. With 0 it never leads."""
+    """How much this node should lead, compared with the others. With 0 only as a last resort."""
     listens: bool = True
     """Whether other nodes can connect to this one."""
     early_entry_bytes: int = 1 << 20
@@ -61,6 +62,8 @@ class Core:
     health: Health
     wall_clock: Callable[[], float]
     """Returns seconds since 1970. No safety of the algorithm depends on them."""
+    clock: Clock
+    """On the leader, the time of day that goes into entries."""
     roles_changed: ParkingLot
     """Wakes tasks when role, leader or term change, or a transfer begins or ends."""
     progressed: ParkingLot

@@ -1,6 +1,6 @@
 """What keeps this node from working: a disk that takes no writes, or a state that is wrong.
 
-A node that is not healthy does not lead, nor does one that an administrator has drained.
+A node that is not healthy does not lead. One that is drained leads only as a last resort.
 """
 
 from __future__ import annotations
@@ -114,5 +114,6 @@ class Health:
     def update(self) -> None:
         """Tell the algorithm whether this node may lead."""
         is_well = self.problem is None and self.wrong_state is None
-        self._raft.set_may_lead(is_well and self.rank > 0)
+        self._raft.set_may_lead(is_well)
+        self._raft.set_reluctant(self.rank == 0)
         self.on_change()

@@ -19,6 +19,7 @@ from raftd.node.core import Core
 from raftd.node.events.recorder import Recorder
 from raftd.node.peers.contacts import Contacts
 from raftd.node.peers.exchange import Exchange
+from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
 from raftd.node.saver import Saver
@@ -47,6 +48,7 @@ class Loop:
         saver: Saver,
         applier: Applier,
         writes: Writes,
+        forwarding: Forwarding,
         reads: Reads,
         snapshots: Snapshots,
         contacts: Contacts,
@@ -59,6 +61,7 @@ class Loop:
         self._saver = saver
         self._applier = applier
         self._writes = writes
+        self._forwarding = forwarding
         self._reads = reads
         self._snapshots = snapshots
         self._contacts = contacts
@@ -96,7 +99,7 @@ class Loop:
         if not self._defers:
             self._applier.advance(update.commit_index)
         for read in update.reads:
-            self._reads.ready(read)
+            self._reads.tickets.ready(read)
         for wanted in update.entries_wanted:
             self._core.scheduler.in_task(self._read_entries, wanted)
         for chunk in update.snapshot_chunks:
@@ -110,6 +113,7 @@ class Loop:
     def _saved(self, update: Update) -> None:
         """The update is durable."""
         self._raft.persisted(update)
+        self._forwarding.saved()
         self._send_after_save(update)
 
     def _send_after_save(self, update: Update) -> None:

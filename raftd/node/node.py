@@ -17,7 +17,9 @@ import trio
 from trio.lowlevel import ParkingLot
 
 from raftd import errors
+from raftd.config import shared
 from raftd.node.admin.checks import Checks
+from raftd.node.admin.clocks import compare_clocks
 from raftd.node.admin.history import History, SavedState
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.log_view import LogFollower, LogView
@@ -37,6 +39,7 @@ from raftd.node.algorithm import Algorithm
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.applying.upkeep import Upkeep
+from raftd.node.clock import Clock
 from raftd.node.core import Core, NodeSettings
 from raftd.node.diagnosis.examination import Examination, Warnings
 from raftd.node.events.event import Record
@@ -45,6 +48,7 @@ from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.keys import Keys
+from raftd.node.lag import Lag
 from raftd.node.loop import Loop
 from raftd.node.peers.contacts import Contacts
 from raftd.node.peers.exchange import Exchange
@@ -60,7 +64,7 @@ from raftd.node.saver import Saver
 from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
-from raftd.raft.state import LEADER, Role, Settings
+from raftd.raft.state import LEADER, Role
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.state_hash import context_of
@@ -96,7 +100,8 @@ class Node:
         the network, for the status. `keys` must be loaded."""
         self.name = disk.identity.name
         self._network = network
-        raft = _algorithm(scheduler, disk, machine, settings, dice, wall_clock, state_trace)
+        clock = Clock(wall_clock)
+        raft = _algorithm(scheduler, disk, machine, settings, dice, clock.now, state_trace)
         stall_limit = settings.raft.election_timeout[1]
         self.core = core = Core(
             raft,
@@ -108,6 +113,7 @@ class Node:
             settings,
             Health(raft, disk, settings.priority, stall_limit),
             wall_clock,
+            clock,
             roles_changed=ParkingLot(),
             progressed=ParkingLot(),
         )
@@ -118,6 +124,7 @@ class Node:
 
         self._upkeep = Upkeep(core)
         self.applier = Applier(core, self._upkeep)
+        self.lag = Lag(core, self.applier)
         self.snapshots = Snapshots(core, self.applier)
         self.saver = Saver(core, self.snapshots)
 
@@ -128,22 +135,25 @@ class Node:
         self.members = Members(core, self.peers)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
+        self.warnings = [warnings, self.keys.warnings]
+        """Parts that are built after the node add theirs."""
         examination = Examination(
             core,
             self.peers,
             self.log_view,
-            (warnings, self.keys.warnings),
+            self.warnings,
             self.recorder.unplanned_elections,
         )
         self.status_view = Status(core, self.applier, self.peers, examination)
-        self.leadership = Leadership(core, self.peers)
+        self.leadership = Leadership(core, self.peers, self.lag)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
         self._checks = Checks(core, self.peers, self.status_view)
         self._trimming = Trimming(core, self.reads, self.writes)
 
+        forwarding = Forwarding(core, self.applier)
         answers = Answers(
-            Forwarding(core, self.applier),
+            forwarding,
             self.reads,
             self.leases,
             self.status_view,
@@ -159,6 +169,7 @@ class Node:
             self.saver,
             self.applier,
             self.writes,
+            forwarding,
             self.reads,
             self.snapshots,
             self._contacts,
@@ -172,7 +183,9 @@ class Node:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._network.serve, self.exchange.handle)
             for part in (
+                self.peers.clones,
                 self._upkeep,
+                self.lag,
                 self.snapshots,
                 self._contacts,
                 self.status_view,
@@ -183,6 +196,7 @@ class Node:
                 self.keys,
             ):
                 nursery.start_soon(part.run)
+            nursery.start_soon(compare_clocks, self.core, self.peers)
             task_status.started()
 
     @property
@@ -262,20 +276,9 @@ class Node:
         """Keep a member, by default this node, from leading, or let it lead again."""
         return await self.leadership.drain(name, drained=drained, force=force, timeout=timeout)
 
-    def shared_settings(self) -> dict[str, int | list[int]]:
-        """Settings that are not the default, and should be the same on all nodes."""
-        settings, defaults = self.core.settings, NodeSettings(Settings())
-        own, usual = settings.raft, defaults.raft
-        found: dict[str, int | list[int]] = {}
-        if own.election_timeout != usual.election_timeout:
-            found["election_timeout_ms"] = [round(end * 1000) for end in own.election_timeout]
-        if own.heartbeat_interval != usual.heartbeat_interval:
-            found["heartbeat_interval_ms"] = round(own.heartbeat_interval * 1000)
-        if settings.history_bytes != defaults.history_bytes:
-            found["limits.history_bytes"] = settings.history_bytes
-        if settings.history_age != defaults.history_age:
-            found["limits.history_days"] = round(settings.history_age / 86_400)
-        return found
+    def shared_settings(self) -> shared.Values:
+        """This node's values of the settings that must be equal on all members."""
+        return shared.of_node(self.core.settings)
 
     async def status(self, *, timeout: float) -> ClusterStatus:
         return await self.status_view.cluster(timeout=timeout)

@@ -26,17 +26,25 @@ def say_clients(state: Path) -> None:
     clients = clients_in(rows.items())
     if not clients:
         return
-    width = max(map(len, clients))
     lines = [
         "These clients may connect, even if they were removed after the data was saved:",
-        *(f"  {name:{width}}  {_rights(client)}" for name, client in clients.items()),
+        *table_of(clients),
         "Remove unwanted ones with `raftctl clients remove NAME`. The others need the new",
         "output of `raftctl clients ca`, unless [etcd] has a cert_file.",
     ]
     click.echo("\n".join(lines) + "\n")
 
 
+def table_of(clients: dict[str, Client]) -> list[str]:
+    """A line for each, with its rights. There must be one."""
+    width = max(map(len, clients))
+    return [
+        f"  {name:{width}}  {_rights(client)}{' (password)' if client.password else ''}"
+        for name, client in clients.items()
+    ]
+
+
 def _rights(client: Client) -> str:
-    rights = [f"write {show(each)}" for each in client.write]
-    rights += [f"read {show(each)}" for each in client.read]
+    rights = [f"write {show(each) if each else '(all keys)'}" for each in client.write]
+    rights += [f"read {show(each) if each else '(all keys)'}" for each in client.read]
     return "all" if client.all else ", ".join(rights) or "none"

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import shlex
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import BinaryIO
 
 import click
 
@@ -15,7 +17,9 @@ from raftd.exit_status import ExitStatus
 from raftd.offline import offline
 from raftd.offline.sources import BackupSource
 from raftd.setup.output import OUTPUT, report
-from raftd.state_machine.errors import sync
+from raftd.state_machine import database
+from raftd.state_machine.errors import OSErrors, sync
+from raftd.state_machine.kv.contents import Contents
 from raftd.storage.files import naming
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
@@ -29,15 +33,14 @@ def export(backup: Path, file: Path, output: str) -> None:
     """Write the keys and leases of BACKUP to the new FILE, for `etcdutl snapshot restore`.
 
     BACKUP comes from `raftctl snapshot save`. Keys keep their revisions, versions and leases. Their
-    history and the keys under raftd/ are left out. Cut the clients off before you save BACKUP:
-    otherwise etcd uses revisions again that they have seen, and two could hold the same lock.
+    history, the keys under raftd/ and their leases are left out. Cut the clients off before you
+    save BACKUP: otherwise etcd uses revisions again that they have seen, and two could hold the
+    same lock.
     """
     report(output, partial(_export, backup, file))
 
 
 def _export(backup: Path, file: Path) -> dict[str, object]:
-    from raftd.offline.etcd import exporting  # noqa: PLC0415 - it loads protobuf
-
     if os.path.lexists(file):
         say.fail(f"{file} exists; choose another name", ExitStatus.USAGE)
     if not os.access(file.parent, os.W_OK):
@@ -51,7 +54,7 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         BackupSource(opened).copy_state(state, "reading ")
         part.touch(0o600)
         with naming(file), part.open("r+b") as written:
-            counts = exporting.export(state, written)
+            counts = _write(state, written)
         sync(part)
         part.rename(file)
         sync(file.parent)
@@ -61,3 +64,14 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
     )
     click.echo(f"\nOn each host of etcd, run this with its member's options:\n\n    {command}")
     return {"file": str(file), **counts}
+
+
+def _write(state: Path, file: BinaryIO) -> dict[str, int]:
+    """Returns the revision, and the numbers of keys and leases. Raises OSError."""
+    from raftd.etcd import snapshot_file  # noqa: PLC0415 - it loads protobuf
+
+    with OSErrors(state), closing(database.connect(state, mode="ro", immutable=True)) as tables:
+        contents = Contents(tables)
+        keys, leases = contents.counts()
+        snapshot_file.write(file, contents, offline.Progress("writing ", keys))
+    return {"revision": contents.revision, "keys": keys, "leases": leases}

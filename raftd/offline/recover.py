@@ -93,7 +93,8 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
                 _write_backup(stopped, loaded, plan, target)
                 click.echo(f"\nWrote {file}; nothing was changed in {stopped.path}.")
                 return
-            offline.rows([*_data(plan, directory), *_new_cluster(plan)])
+            has_keys = bool(membership.newest(loaded).keys)
+            offline.rows([*_data(plan, directory), *_new_cluster(plan, has_keys=has_keys)])
             offline.demand(digest_of(plan), digest, f"raftd recover {directory}")
             invited = _recover(stopped, loaded, plan)
         _finish(directory, invited)
@@ -153,7 +154,7 @@ def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
     ]
 
 
-def _new_cluster(plan: Plan) -> list[tuple[str, str]]:
+def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     """What happens to the members."""
     excluded = [("Excluded", "no other member")]
     if others := [name for name in plan.members if name != plan.node]:
@@ -161,12 +162,17 @@ def _new_cluster(plan: Plan) -> list[tuple[str, str]]:
             ("Excluded", f"{', '.join(others)}. Do not recover these too, because each of them"),
             ("", "would become another cluster, with other data"),
         ]
-    return [
+    rows = [
         *excluded,
-        ("Afterwards", f"{plan.node} is the only member of a new cluster. Its log begins at a"),
+        ("Afterwards", f"{plan.node} is the only voter of a new cluster. Its log begins at a"),
         ("", "much higher entry, so that no revision is ever used twice. The old"),
         ("", "data are kept in the directory"),
     ]
+    if has_keys and others:
+        rows.append(
+            ("Tokens", f"are printed for {', '.join(others)}, to join it without their data")
+        )
+    return rows
 
 
 def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:

@@ -77,9 +77,9 @@ def restore(
 ) -> None:
     """Make the data directory of this node from the backup FILE, for a new cluster.
 
-    Run this on one host first. It prints the command to run on the other hosts. Then start all
-    nodes: they form a new cluster with a new id and the data of the backup. The nodes must be
-    stopped and have no data.
+    Run this on one host first. It prints a token for each other host, or with a CA or without TLS
+    the command to run there. The nodes must be stopped and have no data. They form a new cluster
+    with a new id and the data of the backup.
 
     The log of the new cluster begins at a much higher entry than the old one ended, so that no
     revision is ever used twice. All hosts must begin at the same entry. Nodes that do not refuse

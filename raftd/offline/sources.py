@@ -55,7 +55,9 @@ def open_source(
         )
     from raftd.offline.etcd.importing import EtcdSource  # noqa: PLC0415 - it loads protobuf
 
-    return EtcdSource(file, config.members if config else {}, keep_leases=keep_leases)
+    if config is None:
+        return EtcdSource(file, {}, keep_leases=keep_leases)
+    return EtcdSource(file, config.members, config.etcd, keep_leases=keep_leases)
 
 
 class BackupSource:

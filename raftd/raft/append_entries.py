@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable
 from functools import partial
 
-from raftd.raft import pacing, quorum
+from raftd.raft import overlap, pacing, promises, quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse
@@ -28,6 +28,7 @@ def start_leading(state: State, now: float) -> None:
     state.note(f"leads term {term}", "info", event="leader-changed", peer=state.name)
     state.progress = {peer: Progress(state.log.last_index + 1, now) for peer in state.peers}
     state.pacing = Pacing()
+    state.promised_index = 0
     state.term_start_index = state.log.last_index + 1
     state.heartbeat_deadline = now + state.settings.heartbeat_interval
     state.quorum_deadline = now + state.settings.election_timeout[0]
@@ -58,9 +59,8 @@ def append(
 def send_entries(state: State, now: float, peer: str, progress: Progress) -> None:
     """Send a follower as many entries as flow control allows. If they are not in memory, ask for
     them to be read. If the log no longer has them, the follower gets the snapshot instead."""
-    while progress.next_index <= state.log.last_index and progress.has_room(
-        state.settings.max_in_flight
-    ):
+    most = _max_in_flight(state, progress)
+    while progress.next_index <= state.log.last_index and progress.has_room(most):
         prev_log_index = progress.next_index - 1
         prev_log_term = state.log.term(prev_log_index)
         if prev_log_term is None:
@@ -73,6 +73,15 @@ def send_entries(state: State, now: float, peer: str, progress: Progress) -> Non
             state.entries_wanted.append(EntriesWanted(peer, progress.next_index, max_bytes))
             return
         _send(state, now, peer, progress, prev_log_index, prev_log_term, entries)
+
+
+def _max_in_flight(state: State, progress: Progress) -> int:
+    """A few small entries do not wait for the round trip of earlier ones."""
+    settings, log, saved = state.settings, state.log, progress.match_index
+    is_few = state.has_shortcuts and log.last_index - saved <= overlap.FEW
+    if is_few and log.bytes_above(saved) <= settings.max_append_bytes >> progress.halvings:
+        return settings.max_in_flight + overlap.MAX_ROUNDS
+    return settings.max_in_flight
 
 
 def entries_read(state: State, now: float, peer: str, entries: tuple[Entry, ...]) -> None:
@@ -125,6 +134,7 @@ def _send(
         state.commit_index,
         state.new_request_id(),
         entries,
+        progress.promised if progress.promised > state.commit_index else 0,
     )
     if entries:
         progress.in_flight[request.request_id] = prev_log_index
@@ -160,6 +170,8 @@ def handle_response(state: State, now: float, sender: str, response: AppendEntri
     sent = progress.in_flight.pop(response.request_id, None)
     if response.success:
         _matched(state, sender, progress, response.match_index, carried=sent is not None)
+        progress.reported_id = max(progress.reported_id, response.request_id)
+        promises.take_report(progress, response.saved_index)
     elif sent is not None:
         _rejected(state, sender, progress, response, sent)
 
@@ -263,6 +275,7 @@ def handle_request(state: State, now: float, sender: str, request: AppendEntries
     if request.term > state.current_term or sender != state.leader:
         become_follower(state, now, request.term, sender)
     state.last_leader_contact = now
+    state.leader_commit = request.leader_commit
     state.reset_election_deadline(now)
     if _contradicts(state, sender, request.prev_log_index, request.prev_log_term):
         _refuse(state, sender, request)
@@ -277,11 +290,14 @@ def handle_request(state: State, now: float, sender: str, request: AppendEntries
     _follow_commit(state, min(request.leader_commit, match_index))
     if not request.entries:
         match_index = min(match_index, state.persisted_index)
-    state.respond(
-        sender,
-        AppendEntriesResponse(state.current_term, True, request.request_id, match_index),
-        match_index=match_index,
+    saved_index = 0
+    if request.promise:
+        promises.hear(state, request.term, request.promise)
+        saved_index = promises.report(state)
+    response = AppendEntriesResponse(
+        state.current_term, True, request.request_id, match_index, saved_index=saved_index
     )
+    state.respond(sender, response, match_index=match_index)
 
 
 def _agrees(state: State, request: AppendEntriesRequest) -> bool:

@@ -3,12 +3,14 @@
 A follower's watchers and locks see a change only when it knows that the entry is committed. The
 next AppendEntries says so, but in a quiet cluster that is the next heartbeat. So the leader sends
 one at once. While writes follow each other closely, it first waits a moment for the next one,
-unless the follower's clients are waiting.
+unless the follower's clients are waiting. Such a follower gets a promise instead, if it can.
 """
 
 from __future__ import annotations
 
+from raftd.raft import promises
 from raftd.raft.append_entries import send_heartbeat
+from raftd.raft.progress import Progress
 from raftd.raft.state import State
 
 
@@ -18,8 +20,7 @@ def tell_followers(state: State, now: float) -> None:
     if pause is None:
         return
     for peer, progress in state.progress.items():
-        is_hurried = now < progress.hurried_until
-        if is_hurried and progress.told_commit < min(state.commit_index, progress.match_index):
+        if now < progress.hurried_until and _has_news(state, peer, progress):
             send_heartbeat(state, now, peer, progress)
     if state.commit_index < state.log.last_index:
         if notice.committed_at is not None:
@@ -30,8 +31,22 @@ def tell_followers(state: State, now: float) -> None:
         notice.committed_at = now
     due = notice.committed_at + notice.pause
     for peer, progress in state.progress.items():
-        if progress.told_commit < state.commit_index <= progress.match_index:
+        if _told(progress) < state.commit_index <= progress.match_index:
             if now >= due:
                 send_heartbeat(state, now, peer, progress)
             else:
                 notice.deadline = min(notice.deadline, due)
+
+
+def _has_news(state: State, peer: str, progress: Progress) -> bool:
+    """Whether a heartbeat would let the follower commit more. It may give a promise for that."""
+    told = _told(progress)
+    sent_and_saved = min(progress.next_index - 1, state.persisted_index)
+    is_open = sent_and_saved > max(told, state.commit_index)
+    if is_open and progress.answers and promises.give(state, peer, sent_and_saved):
+        return True
+    return told < min(state.commit_index, progress.match_index)
+
+
+def _told(progress: Progress) -> int:
+    return max(progress.told_commit, progress.promised)

@@ -47,9 +47,11 @@ class AppendEntriesRequest(
     leader_commit: Counter
     request_id: Counter
     entries: tuple[Entry, ...] = ()
+    promise: Counter = 0
+    """See promises.py. From feature level 3 on."""
 
 
-class AppendEntriesResponse(msgspec.Struct, frozen=True, tag="append!"):
+class AppendEntriesResponse(msgspec.Struct, frozen=True, tag="append!", omit_defaults=True):
     """If `success`, the follower has saved the same entries as the leader up to `match_index`.
 
     Otherwise `match_index` is 0, and `conflict_index` is the largest index before the request's
@@ -63,6 +65,8 @@ class AppendEntriesResponse(msgspec.Struct, frozen=True, tag="append!"):
     match_index: Counter = 0
     conflict_index: Counter = 0
     conflict_term: Counter = 0
+    saved_index: Counter = 0
+    """The answer to a request with a promise: see `promises.report`."""
 
 
 class InstallSnapshotRequest(msgspec.Struct, frozen=True, tag="snapshot?"):

@@ -33,6 +33,8 @@ def prefer(
 def may_send_entries(state: State, now: float, peer: str, progress: Progress) -> bool:
     if peer in state.pacing.for_entries or now < progress.hurried_until:
         return True
+    if progress.next_index <= progress.awaited:
+        return True
     log, sent = state.log, progress.next_index - 1
     return (
         progress.mode is not REPLICATE

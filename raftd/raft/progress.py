@@ -33,6 +33,7 @@ class Progress:
         "answers",
         "asked_at",
         "asked_id",
+        "awaited",
         "entries_sent",
         "halvings",
         "has_lost",
@@ -44,7 +45,9 @@ class Progress:
         "mode",
         "next_index",
         "paused",
+        "promised",
         "reading",
+        "reported_id",
         "round_end",
         "round_started",
         "snapshot_index",
@@ -82,6 +85,12 @@ class Progress:
         """Until then its own clients wait for what it applies."""
         self.told_commit = 0
         """The commit index that the follower learns from the latest request."""
+        self.awaited = 0
+        """The last entry that it has forwarded, and wants to see committed by a promise."""
+        self.promised = 0
+        """The highest promise that it was given."""
+        self.reported_id = 0
+        """Newest request whose response has said how much of a promise it has saved."""
         self.acknowledged_id = 0
         """Newest answered request of this term. It proves that this server led when it sent it."""
         self.snapshot_index = 0

@@ -17,6 +17,7 @@ from raftd.raft import (
     install_snapshot,
     membership,
     pacing,
+    promises,
     read_index,
     request_vote,
     timeout_now,
@@ -36,6 +37,7 @@ from raftd.raft.messages import (
     TimeoutNowResponse,
 )
 from raftd.raft.progress import SNAPSHOT
+from raftd.raft.read_index import Witness
 from raftd.raft.roles import become_follower
 from raftd.raft.state import (
     LEADER,
@@ -181,19 +183,47 @@ class Raft:
         """Choose whether updates contain notes of level debug. By default they do."""
         self.state.has_details = wanted
 
-    def read_index(self, now: float, follower: str = "") -> int:
+    def use_shortcuts(self) -> None:
+        """Record that all members know witnesses, promises and overlapping rounds."""
+        self.state.has_shortcuts = self.state.gives_promises = True
+
+    def read_index(
+        self, now: float, witness: Witness | None = None, *, needs_index: bool = True
+    ) -> int:
         """Ask for a linearizable read. The returned ticket comes back in an update's `reads`.
 
-        If a `follower` asks, it gets entries and commits at once for a while. Raises NotLeader.
+        Without `needs_index`, the answer only proves that this server still leads. Raises
+        NotLeader.
         """
         self._now = now
         state = self._leading(None)
-        if follower in state.progress:
-            state.progress[follower].hurried_until = now + pacing.HURRY
         ticket = self._next_ticket
         self._next_ticket += 1
-        read_index.ask(state, ticket)
+        read_index.ask(state, ticket, witness, needs_index)
         return ticket
+
+    def hurry(self, now: float, follower: str) -> None:
+        """Send this follower entries and commits at once for a while."""
+        if follower in self.state.progress:
+            self.state.progress[follower].hurried_until = now + pacing.HURRY
+
+    def expect_promise(self, follower: str) -> bool:
+        """The follower wants a promise for the newest entries. Returns whether it can get one soon.
+        If so, it gets these entries at once."""
+        return promises.expect(self.state, follower)
+
+    def promise(self, follower: str, index: int) -> bool:
+        """Returns whether the follower may be sent a promise for `index` now."""
+        return promises.give(self.state, follower, index)
+
+    def promised(self, term: int, index: int) -> None:
+        """Record a promise that did not come with an AppendEntries."""
+        promises.hear(self.state, term, index)
+
+    def witness(self) -> Witness:
+        """What this server can say for the reads that have begun so far."""
+        state = self.state
+        return Witness(state.name, state.current_term, promises.report(state))
 
     def transfer_leadership(
         self, now: float, target: str | None = None, *, resign: bool = False
@@ -224,6 +254,16 @@ class Raft:
         state.may_lead = may_lead
         if not may_lead and state.role is not Role.FOLLOWER:
             self._resign(now)
+
+    def set_reluctant(self, now: float, is_reluctant: bool) -> None:
+        """Set whether this server campaigns only as a last resort. It cannot just abstain: if it
+        has the longest log of a majority, nobody else can win. The caller hands over afterwards."""
+        self._now = now
+        state = self.state
+        if is_reluctant != state.is_reluctant:
+            state.is_reluctant = is_reluctant
+            if state.role is not LEADER:
+                state.reset_election_deadline(now)
 
     def snapshot_taken(self, now: float, metadata: SnapshotMetadata, compact_index: int) -> None:
         """Record that a snapshot is durable, and drop the log up to `compact_index` (section 7)."""
@@ -275,6 +315,8 @@ class Raft:
         state = self.state
         if state.role is LEADER:
             self._lead()
+        elif state.promise[1] > state.commit_index:
+            promises.follow(state)
         log, hard_state = state.log, state.hard_state
         entries = log.slice(state.given_index + 1, 2**62)
         assert entries is not None, "entries stay in memory until they are saved"
@@ -324,8 +366,6 @@ class Raft:
         if state.reads:
             read_index.confirm(state)
             read_index.send_round(state, now)
-            if len(state.configuration.voters) == 1:  # it may need no response
-                read_index.confirm(state)
         commit_notice.tell_followers(state, now)
 
     def _leading(self, transfer_note: str | None) -> State:

@@ -1,28 +1,55 @@
-"""ReadIndex: linearizable reads without a log entry (thesis 6.4)."""
+"""ReadIndex: linearizable reads without a log entry (thesis 6.4).
+
+A follower that asks can be its read's witness: it was in the leader's term after the read began,
+which is all that its answer to a heartbeat would show. With three voters, that is a majority.
+"""
 
 from __future__ import annotations
 
-from raftd.raft import append_entries, pacing, quorum
-from raftd.raft.state import PendingRead, State
+import msgspec
+
+from raftd.raft import append_entries, overlap, pacing, promises, quorum
+from raftd.raft.progress import Progress
+from raftd.raft.state import NO_ROUND, PendingRead, State
 from raftd.raft.update import ReadReady
 
 
-def ask(state: State, ticket: int) -> None:
+class Witness(msgspec.Struct, frozen=True, gc=False):
+    """A follower's term and report (promises.py), from after its reads had begun."""
+
+    name: str
+    term: int
+    saved_index: int
+
+
+def ask(state: State, ticket: int, witness: Witness | None, needs_index: bool) -> None:
     """Save the commit index as the read index (thesis 6.4). It is reliable only after this term's
     no-op is committed, so the read waits at least until that entry is applied."""
-    state.reads.append(PendingRead(ticket, max(state.commit_index, state.term_start_index)))
+    read = PendingRead(ticket, max(state.commit_index, state.term_start_index))
+    if needs_index:
+        read.promised = state.promised_index
+    if witness is not None and _counts(state, witness):
+        read.witness = witness.name
+        promises.take_report(state.progress[witness.name], witness.saved_index)
+    state.reads.append(read)
+
+
+def _counts(state: State, witness: Witness) -> bool:
+    return witness.term == state.current_term and witness.name in state.progress
 
 
 def send_round(state: State, now: float) -> None:
     """Thesis 6.4: "issues a new round of heartbeats and waits for their acknowledgments from a
-    majority". There is one round at a time, and it serves all reads that arrived before it."""
+    majority". A round serves all reads that arrived before it."""
     if not state.reads:
         return
-    required_id = state.reads[0].required_id
-    if required_id is None:
-        required_id = state.next_request_id
+    rounds = {read.required_id for read in state.reads} - {NO_ROUND}
+    most = overlap.MAX_ROUNDS if state.has_shortcuts else 1
+    if state.reads[-1].required_id == NO_ROUND and len(rounds) < most:
+        rounds.add(state.next_request_id)
         for read in state.reads:
-            read.required_id = required_id
+            read.required_id = min(read.required_id, state.next_request_id)
+    required_id = max(rounds)
     preferred = state.pacing.for_reads
     for peer, progress in state.progress.items():
         if progress.asked_id < required_id and (
@@ -33,26 +60,45 @@ def send_round(state: State, now: float) -> None:
 
 
 def confirm(state: State) -> None:
-    """Release the reads whose round was answered by a majority. Only responses to requests from
+    """Release the reads that a majority has confirmed. Only responses to requests from
     `required_id` on count: earlier ones do not prove that this server still leads."""
-    released = 0
+    waiting, answered = [], None
     for read in state.reads:
-        required_id = read.required_id
-        if required_id is None or not _acknowledged(state, required_id):
-            break
-        released += 1
-        state.reads_ready.append(ReadReady(read.ticket, read.index))
-    if released:
-        paced, last = state.pacing, state.reads[released - 1].required_id or 0
-        paced.for_reads = pacing.prefer(state, paced.for_reads, lambda p: p.acknowledged_id >= last)
-        del state.reads[:released]
+        index = _final_index(state, read) if _acknowledged(state, read) else None
+        if index is None:
+            waiting.append(read)
+            continue
+        state.reads_ready.append(ReadReady(read.ticket, index))
+        if read.required_id != NO_ROUND:
+            answered = read
+    state.reads = waiting
+    if answered is not None:
+        _prefer_those_of(state, answered)
 
 
-def _acknowledged(state: State, required_id: int) -> bool:
+def _prefer_those_of(state: State, read: PendingRead) -> None:
+    witness = state.progress.get(read.witness)
+
+    def has_answered(progress: Progress) -> bool:
+        return progress is witness or progress.acknowledged_id >= read.required_id
+
+    state.pacing.for_reads = pacing.prefer(state, state.pacing.for_reads, has_answered)
+
+
+def _final_index(state: State, read: PendingRead) -> int | None:
+    """It covers what followers have committed by promises. None if that is not known yet."""
+    if read.promised <= read.index:
+        return read.index
+    if not promises.is_accounted_for(state, read):
+        return None
+    return max(read.index, min(read.promised, promises.committed(state)))
+
+
+def _acknowledged(state: State, read: PendingRead) -> bool:
     def agrees(name: str) -> bool:
+        if name in (state.name, read.witness):
+            return True
         progress = state.progress.get(name)
-        return name == state.name or (
-            progress is not None and progress.acknowledged_id >= required_id
-        )
+        return progress is not None and progress.acknowledged_id >= read.required_id
 
     return quorum.has_majority(state.configuration, agrees)

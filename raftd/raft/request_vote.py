@@ -48,7 +48,37 @@ def handle_request(state: State, now: float, sender: str, request: RequestVoteRe
     if granted and not request.pre_vote:
         state.voted_for = sender
         state.reset_election_deadline(now)
+    elif granted:
+        _give_way(state, now, sender, request)
+    elif state.is_reluctant and not _is_up_to_date(state, request):
+        _stand_in(state, now)
     _answer(state, sender, request, granted=granted)
+
+
+def _give_way(state: State, now: float, rival: str, request: RequestVoteRequest) -> None:
+    """Two servers that pass their pre-votes together would split the vote. So a follower that has
+    granted a pre-vote waits a moment, and of two pre-candidates the second by log and name stops.
+
+    The rival may be unable to win. So this never refuses a vote, and happens once in a term."""
+    if state.gave_way_in == state.current_term:
+        return
+    has_longer_log = request.last_log_index != state.log.last_index
+    moment_ends = now + state.settings.heartbeat_interval
+    if state.role is Role.PRE_CANDIDATE and (has_longer_log or rival < state.name):
+        state.detail("lets %s go first in term %d", rival, request.term)
+        state.role, state.votes = Role.FOLLOWER, {}
+        state.gave_way_in = state.current_term
+    elif state.role is Role.FOLLOWER and state.election_deadline < moment_ends:
+        state.election_deadline = moment_ends
+        state.gave_way_in = state.current_term
+
+
+def _stand_in(state: State, now: float) -> None:
+    """A reluctant server has refused a candidate whose log is shorter, so it may be needed. It
+    campaigns as soon as the timers of all willing voters have ended."""
+    all_ended = max(now, state.last_leader_contact + state.settings.election_timeout[1])
+    soon = all_ended + state.settings.heartbeat_interval
+    state.election_deadline = min(state.election_deadline, soon)
 
 
 def handle_response(state: State, now: float, sender: str, response: RequestVoteResponse) -> None:

@@ -92,17 +92,22 @@ class Settings(msgspec.Struct, frozen=True):
     batch_pause: float | None = 0.015
 
 
-class PendingRead:
+NO_ROUND = 2**63
+"""The `required_id` of a read whose heartbeats are not sent yet. No response has such an id."""
+
+
+class PendingRead(msgspec.Struct, gc=False):
     """A ReadIndex request. It may be answered when the entry `index` is applied and a majority has
     responded to request `required_id` or a later one, which proves that this server still led after
-    the read arrived. `required_id` is None until the heartbeats for it are sent."""
+    the read arrived."""
 
-    __slots__ = ("index", "required_id", "ticket")
-
-    def __init__(self, ticket: int, index: int) -> None:
-        self.ticket = ticket
-        self.index = index
-        self.required_id: int | None = None
+    ticket: int
+    index: int
+    required_id: int = NO_ROUND
+    witness: str = ""
+    """A follower that need not respond: see read_index.py."""
+    promised: int = 0
+    """The highest promise when the read arrived."""
 
 
 class Transfer:
@@ -133,7 +138,7 @@ class Pacing(msgspec.Struct):
 class State:
     """The complete state of one server. Times are monotonic seconds."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one for each field
         self,
         name: str,
         recovered: Recovered,
@@ -178,18 +183,31 @@ class State:
         self.commit_index = max(commit_index, recovered.snapshot.last_included_index)
         self.last_leader_contact = -math.inf
         self.election_deadline = -math.inf
+        self.leader_commit = 0
+        """The commit index in the leader's last request. This server may lack those entries."""
         self.may_lead = True
+        self.is_reluctant = False
+        """It campaigns only after all willing voters have had their turn."""
         self.told_removed = False
         """A member has said that this server was removed."""
         self.contradiction: str | None = None
         """Describes an entry of a leader that differs from a committed entry of this server."""
+        self.has_shortcuts = False
+        """Whether all members know witnesses, promises and overlapping rounds."""
+        self.promise = (0, 0)
+        """Term and index of the newest promise that this server has got: see promises.py."""
         # candidates
         self.votes: dict[str, bool] = {}
+        self.gave_way_in = -1
+        """The last term in which this server has let another one go first."""
         # leaders
         self.ranks: dict[str, int] = {}
         """Preferences for a successor: rank 0 is never chosen, and the default is 1."""
         self.progress: dict[str, Progress] = {}
         self.term_start_index = 0
+        self.gives_promises = False
+        self.promised_index = 0
+        """The highest promise of this term."""
         self.heartbeat_deadline = math.inf
         self.quorum_deadline = math.inf
         self.pacing = Pacing()
@@ -340,4 +358,7 @@ class State:
 
     def reset_election_deadline(self, now: float) -> None:
         """Paper 5.2: "election timeouts are chosen randomly from a fixed interval"."""
-        self.election_deadline = now + self.random.uniform(*self.settings.election_timeout)
+        shortest, longest = self.settings.election_timeout
+        self.election_deadline = now + self.random.uniform(shortest, longest)
+        if self.is_reluctant:
+            self.election_deadline += longest

@@ -14,7 +14,7 @@ import click
 import msgspec
 import trio
 
-from raftd.config import say
+from raftd.config import say, shared
 from raftd.config.join import Join
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
@@ -55,7 +55,8 @@ def join(invitation: Invitation) -> dict[str, object]:
         node.refuse_old_data()
     members = answer.roster.members
     if document is None or not node.old:
-        more: dict[str, object] = {**answer.settings, "members": dict(members.addresses)}
+        settings = shared.lacking(answer.settings, node.config)
+        more: dict[str, object] = {**settings, "members": dict(members.addresses)}
         if name in members.since:
             more["join"] = str(Join(answer.cluster_id, members.since[name]))
         node.write_configuration(more)
@@ -108,7 +109,7 @@ def _give_up(name: str, refusals: dict[str, str], reasons: list[str]) -> NoRetur
     if refusals.keys() == {"unknown"}:
         say.fail(refusals["unknown"], ExitStatus.CONFIGURATION)
     advice = (
-        f"no member can admit {name} now; check `raftctl status` on one, and the firewall,"
+        f"no member can admit {name} now; check `raftctl status` on one, and the reasons below,"
         " then run `raftd join` again with the same token"
     )
     say.fail("\n  ".join([advice, *reasons]), ExitStatus.TRY_AGAIN)

@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -64,7 +65,6 @@ class _Process:
         assert self._popen.stdout is not None
         self.output = trio.lowlevel.FdStream(os.dup(self._popen.stdout.fileno()))
         self._popen.stdout.close()
-        self._pidfd = os.pidfd_open(self._popen.pid)
 
     @property
     def pid(self) -> int:
@@ -75,8 +75,11 @@ class _Process:
 
     async def wait(self) -> int:
         """The exit status, or the negative number of the signal that killed the process."""
-        await trio.lowlevel.wait_readable(self._pidfd)
-        os.close(self._pidfd)
+        # Not every Python has os.pidfd_open. Only this thread reaps, so `send` hits no stranger.
+        with suppress(ChildProcessError):  # `send` has noticed the end
+            await trio.to_thread.run_sync(
+                os.waitid, os.P_PID, self.pid, os.WEXITED | os.WNOWAIT, abandon_on_cancel=True
+            )
         return self._popen.wait()
 
 

@@ -190,13 +190,17 @@ class SqliteState:
             finally:
                 connection.set_progress_handler(None, 0)
 
-    def hash_later(self) -> Callable[[], int]:
+    def reader(self) -> sqlite3.Connection:
         self.flush()
         with self._os_errors:
             # None of the readers', which `restore` and `close` wait for.
             connection = database.connect(self._path, mode="ro")
             connection.execute("BEGIN")
             database.position(connection)  # the transaction begins with the first read
+        return connection
+
+    def hash_later(self) -> Callable[[], int]:
+        connection = self.reader()
 
         def compute() -> int:
             with self._os_errors, closing(connection):

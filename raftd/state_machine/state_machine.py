@@ -9,6 +9,7 @@ instead of this interface.
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -168,6 +169,11 @@ class StateMachine(Protocol):
 
     def check(self) -> None:
         """Read all of the state. Raises StateLost if it is damaged."""
+        ...
+
+    def reader(self) -> sqlite3.Connection:
+        """A connection that sees the state as it is now, until the caller closes it. Raises
+        OSError."""
         ...
 
     def hash_later(self) -> Callable[[], int]:

@@ -15,6 +15,9 @@ The trace differs from what raftd does where the specification is different:
   killed after a save, but before it could write that line, it does so at its next start.
 * After a restart, the commit index is that of the last "Ready".
 
+In the specification only a leader commits first. So a leader that writes a trace gives no promises
+(raftd.raft.promises), which have a model of their own in tests/model.
+
 Some of what raftd does is missing in the specification. It rejects a trace from there on:
 
 * a snapshot for a server that has a log, and joint configurations;

@@ -96,6 +96,11 @@ class TracedRaft(Raft):
 
     # ---- events and requests
 
+    def use_shortcuts(self) -> None:
+        """The specification has no promises."""
+        super().use_shortcuts()
+        self.state.gives_promises = False
+
     def receive(self, now: float, sender: str, message: Message) -> None:
         state = self.state
         before = _Before(self, sender)

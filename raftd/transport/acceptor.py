@@ -92,6 +92,7 @@ class Acceptor:
                     await self._guests.answer(sock, caller, ip)
                 elif self._tls.accepts(caller):  # trust may have changed meanwhile
                     link = Link(self._scheduler, self._nng, sock, caller)
+                    link.origin = ip
                     self.links[link.number] = link
                     stack.callback(self.links.pop, link.number)
                     await link.run()

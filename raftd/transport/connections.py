@@ -20,10 +20,14 @@ from pynng import lib
 log = logging.getLogger("raftd.transport")
 
 
-class Connection(msgspec.Struct, frozen=True):
+class Connection(msgspec.Struct):
+    """One that nng has now."""
+
     pipe: pynng.Pipe
     listener: int
     """nng's number of the listener that has accepted it."""
+    sender: str | None = None
+    """Who has sent its first request: empty if that cannot be read, None until there is one."""
 
 
 class Connections:
@@ -42,14 +46,17 @@ class Connections:
     def __len__(self) -> int:
         return len(self._pipes)
 
-    def used(self, pipe_id: int) -> int:
-        """Record that something has just arrived over this connection. Returns the number of its
-        listener, or 0 if it has ended."""
+    def used(self, pipe_id: int) -> Connection | None:
+        """Record that something has just arrived over this connection. None if it has ended."""
         with self._lock:
-            if (known := self._pipes.pop(pipe_id, None)) is None:
-                return 0
-            self._pipes[pipe_id] = known
-            return known.listener
+            if (known := self._pipes.pop(pipe_id, None)) is not None:
+                self._pipes[pipe_id] = known
+            return known
+
+    def last_of(self, sender: str) -> Connection | None:
+        """The one over which the newest request of `sender` has arrived."""
+        with self._lock:
+            return next((c for c in reversed(self._pipes.values()) if c.sender == sender), None)
 
     def close(self, pipe_id: int) -> None:
         with self._lock:

@@ -16,6 +16,7 @@ import trio
 
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
+from raftd.transport import troubles
 from raftd.transport.errors import NotConnected
 from raftd.wire.address import Address
 
@@ -25,7 +26,7 @@ HEAD_START = 0.25
 """Seconds until the next address is tried as well (RFC 8305, section 5)."""
 FRESH = 1.0
 """Seconds between two lookups of a name, at least."""
-NO_ANSWER = "no answer: check that the host is up and no firewall blocks the port"
+NO_ANSWER = "no answer to attempts to connect"
 
 
 class Host:
@@ -36,13 +37,17 @@ class Host:
         self._lookup: Promise[None] = Promise.done(None)
         self._looked = -math.inf
         self._first = 0
-        self.unresolved = f"the name server has not answered for {address.host}"
+        self.unresolved = troubles.unresolved(address.host)
         """Why no IP address is known, if that is so."""
 
     @property
     def silence(self) -> str:
         """Why an attempt to connect takes long."""
         return NO_ANSWER if self._ips else self.unresolved
+
+    def lacks(self, ip: str) -> bool:
+        """Whether its addresses are known, and this is none of them."""
+        return bool(self._ips) and ip not in self._ips
 
     async def ips(self) -> list[str]:
         """The known IP addresses. Waits for the name server only if there are none."""
@@ -80,7 +85,7 @@ async def resolve(host: str) -> list[str]:
     try:
         found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError as error:
-        raise NotConnected(f"this host cannot resolve the name {host} ({error.strerror})") from None
+        raise NotConnected(troubles.unresolved(host, str(error.strerror))) from None
     ips = dict.fromkeys(ipaddress.ip_address(each[4][0]) for each in found)
     usable = [str(ip) for ip in ips if not (ip.version == 6 and ip.is_link_local)]
     if not usable:

@@ -45,6 +45,8 @@ class Link:
         """Raises OSError if the process lacks files or memory."""
         self.session = session
         self.is_open = True
+        self.origin = ""
+        """The caller's IP address, if the other end has opened the connection."""
         self._scheduler = scheduler
         self._outer = outer
         self._greeting = REP_GREETING if isinstance(nng, pynng.Req0) else REQ_GREETING

@@ -24,6 +24,7 @@ from raftd.transport.dialers import Dialer, PlainDialer, TlsDialer
 from raftd.transport.errors import Unreachable
 from raftd.transport.hosts import Host
 from raftd.transport.tls import Tls
+from raftd.transport.troubles import Losses
 from raftd.wire.address import AddressError, parse
 
 log = logging.getLogger("raftd.transport")
@@ -116,8 +117,9 @@ class Peer:
         *,
         allow_plaintext: bool = False,
         host: Host | None = None,
+        losses: Losses | None = None,
     ) -> None:
-        """`host` is that of another connection to this peer, which knows its IP addresses."""
+        """`host` and `losses` are those of another connection to this peer."""
         self.address = address
         self.who = f"{name} ({address})"
         self._max_message_bytes = max_message_bytes
@@ -142,6 +144,7 @@ class Peer:
                 self.dialer = PlainDialer(scheduler, self._socket, host)
             else:
                 self._forbidden = _PLAINTEXT
+        self.losses = losses or Losses()
         self._said: str | None = None
         self._idle: list[CallSlot] = []
         self._busy: set[CallSlot] = set()
@@ -179,6 +182,7 @@ class Peer:
         return promise
 
     def answered(self, slot: CallSlot) -> None:
+        self.losses.answered(slot.size, bulk=slot.bulk)
         self._unanswered_since = None
         self._patience = PATIENCE[0]
         if slot.bulk and self._pace < PACE:
@@ -200,6 +204,8 @@ class Peer:
 
     def lost(self, slot: CallSlot) -> None:
         """End a call without a response. Its context might still receive one, so it is closed."""
+        if slot.bulk:  # others may wait for a quorum
+            self.losses.lost(slot.size)
         self._ended(slot)
         slot.close()
 

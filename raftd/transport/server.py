@@ -9,6 +9,8 @@ closed here.
 from __future__ import annotations
 
 import logging
+import socket
+import struct
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,11 +18,12 @@ import pynng
 import trio
 from pynng import lib
 from pynng.exceptions import check_err
+from pynng.sockaddr import In6Addr, InAddr
 
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport.acceptor import Acceptor
-from raftd.transport.connections import Connections
+from raftd.transport.connections import Connection, Connections
 from raftd.transport.contexts import Context
 from raftd.transport.errors import CannotListen
 from raftd.transport.guests import Guests
@@ -28,6 +31,7 @@ from raftd.transport.link import Link
 from raftd.transport.listening import Listen, Listening, Stop, in_use, listen_address
 from raftd.transport.tls import Tls
 from raftd.transport.trust import Certified
+from raftd.wire import codec
 from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
@@ -92,14 +96,17 @@ class Receiver:
 
     def _received(self, request: bytes, pipe_id: int) -> None:
         self._pipe_id = pipe_id
-        listener = self._server.connections.used(pipe_id)
+        connection = self._server.connections.used(pipe_id)
         sender = None
         if (links := self._server.links) is not None:
-            link = self._link = links.get(listener)
+            link = self._link = links.get(connection.listener) if connection else None
             if link is None or not link.is_open:  # its certificate may no longer be trusted
                 self._context.receive()
                 return
             sender = link.session.other
+        if connection is not None and connection.sender is None:
+            connection.sender = sender.name if sender else _claimed_sender(request)
+        self._server.handled = connection
         try:
             promise = self._handler(request, sender)
         except Exception as error:
@@ -132,6 +139,13 @@ class Receiver:
         self._context.receive()
 
 
+def _claimed_sender(request: bytes) -> str:
+    try:
+        return codec.decode(request).sender
+    except codec.DecodeError:
+        return ""
+
+
 class Server:
     """Answers requests at one address. Messages have at most `max_message_bytes`."""
 
@@ -148,6 +162,8 @@ class Server:
         self.connections = Connections(self._socket, max_connections)
         self.links: dict[int, Link] | None = None
         """The encrypted connections, by their numbers. None without TLS."""
+        self.handled: Connection | None = None
+        """The connection of the request that was last passed to the handler."""
         self._listening: Listening | None = None
         self._receivers: list[Receiver] = []
 
@@ -160,6 +176,27 @@ class Server:
     def problem(self) -> str | None:
         """Why other nodes cannot connect."""
         return None if self._listening is None or self.connections else self._listening.problem
+
+    def origin_of(self, name: str) -> str | None:
+        """The IP address from which that node has last called, while it is connected."""
+        return self.origin(self.connections.last_of(name))
+
+    def origin(self, connection: Connection | None) -> str | None:
+        """The IP address at the other end. None for a Unix socket, or if it has ended."""
+        if connection is None:
+            return None
+        if self.links is not None:
+            link = self.links.get(connection.listener)
+            return link.origin if link is not None else None
+        try:
+            remote = connection.pipe.remote_address
+        except pynng.NNGException:  # it has just ended
+            return None
+        if isinstance(remote, InAddr):
+            return socket.inet_ntoa(struct.pack("=I", remote.addr))
+        if isinstance(remote, In6Addr):
+            return socket.inet_ntop(socket.AF_INET6, remote.addr).removeprefix("::ffff:")
+        return None
 
     async def listen(self, nursery: trio.Nursery, url: str, tls: Tls, guests: Guests) -> str:
         """Listen on `url`, now or when the host has that address. Returns it, with the port that

@@ -10,6 +10,8 @@ from __future__ import annotations
 import logging
 import ssl
 import time
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -27,8 +29,6 @@ NOT_LISTED = "it is not among the certificates of the members"
 _OTHER_AUTHORITY = (
     "it is from another authority; all hosts need the same ca.pem, and certificates made with it"
 )
-_NO_CHECK_TIME = 0x200000
-"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 
 
 class Session(msgspec.Struct, frozen=True):
@@ -62,6 +62,7 @@ class Tls:
         revoked = credentials.revoked if credentials else None
         self._revoked = revocation.read(revoked) if revoked else []
         self._authorities = x509.blocks(credentials.authority, "CERTIFICATE") if credentials else []
+        self._renewals = [*_readable(self._authorities)]
         self.credentials, self.own_key = credentials, own_key
         self.own = own
         """The certificate that this node shows, in PEM form. Empty if it has none."""
@@ -95,7 +96,7 @@ class Tls:
         # Otherwise OpenSSL finds only one of several listed certificates with the same subject.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if self.trust.listed:
-            context.verify_flags |= _NO_CHECK_TIME
+            context.verify_flags |= x509.NO_CHECK_TIME
         from_reserve(x509.load_key, context, self.own, self._key)
         for certificate in (*self._authorities, *self.trust.listed):
             try:
@@ -115,7 +116,7 @@ class Tls:
         if len(names) != 1:
             raise WrongCertificate("it must have one common name, that of the member")
         session = Session(own, chain, Certified(names[0]))
-        if why := self._objection(session) or self._untimely(chain, details):
+        if why := self._objection(session) or self._untimely(chain):
             raise WrongCertificate(why)
         return session
 
@@ -138,19 +139,23 @@ class Tls:
             return revocation.REVOKED
         return None
 
-    def _untimely(self, chain: tuple[bytes, ...], details: list[dict[str, Any]]) -> str | None:
+    def _untimely(self, chain: tuple[bytes, ...]) -> str | None:
+        """OpenSSL may have chosen an expired CA although its renewal is known, too."""
         now = time.time()
-        try:
-            if any(now < ssl.cert_time_to_seconds(each["notBefore"]) for each in details):
+        own, *signers = map(x509.certificate, chain)
+        valid = {(ca.subject, ca.key) for ca in self._renewals if ca.start <= now <= ca.end}
+        for each in (own, *(ca for ca in signers if (ca.subject, ca.key) not in valid)):
+            if now < each.start:
                 return "certificate is not yet valid"
-            if any(now > ssl.cert_time_to_seconds(each["notAfter"]) for each in details):
+            if now > each.end:
                 return "certificate has expired"
-        except ValueError:
-            return "its dates cannot be read"
-        issuers = {x509.certificate(each).issuer for each in chain}
-        if any(each.issuer in issuers and each.has_expired(now) for each in self._revoked):
-            return "CRL has expired"
         return None
+
+
+def _readable(certificates: list[bytes]) -> Iterator[x509.Certificate]:
+    for each in certificates:
+        with suppress(ValueError):
+            yield x509.certificate(each)
 
 
 def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[str, Any]]]:

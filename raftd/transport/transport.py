@@ -20,7 +20,7 @@ from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Scheduler
-from raftd.transport import guests
+from raftd.transport import guests, troubles
 from raftd.transport.dialers import Dialer, TlsDialer, open_tls
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
 from raftd.transport.peer import Peer
@@ -50,7 +50,7 @@ class Transport:
         listen: str,
         *,
         max_message_bytes: int,
-        receivers: int = 16,
+        receivers: int = 48,
         max_connections: int = MAX_CONNECTIONS,
         credentials: Credentials | None = None,
         own_key: OwnKey | None = None,
@@ -112,6 +112,11 @@ class Transport:
                     await self._look_for_trouble()
         if failure is not None:
             raise failure
+
+    def caller(self) -> str:
+        """While the handler is being called: the IP address that has sent the request, or ""."""
+        server = self._server
+        return (server.origin(server.handled) if server else None) or ""
 
     def answer_guests(self, handler: guests.GuestHandler) -> None:
         """Let callers without a certificate send one request, while any certificate is listed."""
@@ -223,8 +228,11 @@ class Transport:
         if self._server is not None and self._server.problem is not None:
             return self._server.problem
         own = self._tls.credentials if self._tls.own_key is None else None
-        if own is None or (own.untimely and self._server is not None and self._server.connections):
-            return None  # peers have connected since, so they trust it: a clock was corrected
+        if own is None:
+            return None
+        if own.untimely and self._server is not None and self._server.connections:
+            # Peers have connected since, so they trust it: a clock was corrected.
+            own = msgspec.structs.replace(own, untimely="")
         return own.warning
 
     def warnings(self) -> dict[str, str | None]:
@@ -233,11 +241,14 @@ class Transport:
         return {"certificate" if listens else "member-warning": self.warning}
 
     def trouble_with(self, name: str) -> str | None:
-        """Why there is no connection to this peer, if that is known."""
+        """Why calls to this peer fail, if that is known."""
         known = self._peers.get(name)
-        return (
-            None if known is None or known.trouble is None else f"{known.address}: {known.trouble}"
-        )
+        if known is None or (trouble := known.trouble or known.losses.trouble) is None:
+            return None
+        origin = self._server.origin_of(name) if self._server and known.trouble else None
+        if origin and known.dialer is not None and known.dialer.host.lacks(origin):
+            trouble = troubles.with_origin(trouble, origin)
+        return f"{known.address}: {trouble}"
 
     def is_refused_by(self, name: str) -> bool:
         """Whether this peer has rejected this node's certificate in the last attempt to connect."""
@@ -282,6 +293,7 @@ class Transport:
             self._tls,
             allow_plaintext=self._allow_plaintext,
             host=first.host if first is not None else None,
+            losses=self._peers[name].losses if name in self._peers else None,
         )
 
     async def aclose(self) -> None:

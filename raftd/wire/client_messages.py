@@ -23,29 +23,38 @@ MAX_KEPT_ALIVE = 10_000
 """The most leases in one message."""
 
 
-class ForwardRequest(msgspec.Struct, frozen=True, tag="forward?"):
+class ForwardRequest(msgspec.Struct, frozen=True, tag="forward?", omit_defaults=True):
     """A follower passes commands of clients (encoded state_machine.Command) to the leader.
 
     They may enter the log only in this `term`. `run` is the sender's incarnation. In each run, the
     sender numbers its batches. It sends one again, with the same number, if there is no answer.
+    The last two fields are used from feature level 3 on.
     """
 
     term: Counter
     run: Counter
     number: Counter
     commands: Annotated[tuple[bytes, ...], msgspec.Meta(min_length=1, max_length=MAX_FORWARDED)]
+    after: Counter = 0
+    """The number of a batch that must be in the log before this one."""
+    wants_promise: bool = False
 
 
-class ForwardResponse(msgspec.Struct, frozen=True, tag="forward!"):
-    """The commands were applied, with these results."""
+class ForwardResponse(msgspec.Struct, frozen=True, tag="forward!", omit_defaults=True):
+    """The commands were applied, with these results. Or, if the sender wants that, they are saved
+    up to the index `promise` (raftd.raft.promises), and there are no results."""
 
     results: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_FORWARDED)]
+    promise: Counter = 0
 
 
-class ReadIndexRequest(msgspec.Struct, frozen=True, tag="read?"):
-    """A follower asks the leader for a read index (thesis 6.4)."""
+class ReadIndexRequest(msgspec.Struct, frozen=True, tag="read?", omit_defaults=True):
+    """A follower asks the leader for a read index (thesis 6.4). From feature level 3 on, the last
+    two fields make it the witness of its reads (raftd.raft.read_index)."""
 
     timeout_ms: Counter
+    term: Counter = 0
+    saved_index: Counter = 0
 
 
 class ReadIndexResponse(msgspec.Struct, frozen=True, tag="read!"):
@@ -54,11 +63,14 @@ class ReadIndexResponse(msgspec.Struct, frozen=True, tag="read!"):
     index: Counter | None
 
 
-class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?"):
-    """A node's clients still need these leases: the leader counts their time from now on."""
+class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?", omit_defaults=True):
+    """A node's clients still need these leases: the leader counts their time from now on. The last
+    two fields are as in a ReadIndexRequest."""
 
     ids: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_KEPT_ALIVE)]
     timeout_ms: Counter
+    term: Counter = 0
+    saved_index: Counter = 0
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="alive!"):
@@ -170,6 +182,24 @@ class RosterResponse(msgspec.Struct, frozen=True, tag="roster!"):
     roster: Roster | None
 
 
+class CloneRequest(msgspec.Struct, frozen=True, tag="clone?"):
+    """Which start of the data directory `node_id` answers at its address? From feature level 3 on,
+    and without admission: see raftd.node.peers.clones."""
+
+    node_id: bytes
+    incarnation: Counter
+    is_passed_on: bool = False
+
+
+Start = Literal["same", "other", "none"]
+
+
+class CloneResponse(msgspec.Struct, frozen=True, tag="clone!"):
+    """The start that has asked, another one, or none."""
+
+    start: Start
+
+
 Failure = Literal["no-quorum", "unknown", "busy", "refused"]
 
 
@@ -215,6 +245,8 @@ ClientMessage = (
     | DrainResponse
     | RosterRequest
     | RosterResponse
+    | CloneRequest
+    | CloneResponse
     | FailedResponse
     | RefusedResponse
 )

@@ -3,6 +3,7 @@
 import itertools
 from contextlib import AsyncExitStack
 
+import pytest
 import trio
 
 from raftd.api import lock_queue
@@ -105,6 +106,7 @@ async def test_a_large_revision_is_encoded_and_counted_once(autojump_clock, tmp_
     assert memory.free == 1000
 
 
+@pytest.mark.long
 async def test_a_handover_wakes_only_the_front_of_the_queue(autojump_clock, tmp_path, monkeypatch):
     async with serving(tmp_path) as (api, node), AsyncExitStack() as stack:
         sessions = []

@@ -49,9 +49,10 @@ async def test_a_healthy_cluster_has_none(autojump_clock, tmp_path, count):
             assert await health(host).why_not_ready() is None
 
 
-async def test_a_quorum_in_which_nobody_may_lead(autojump_clock, tmp_path):
+async def test_a_quorum_in_which_nobody_wants_to_lead(autojump_clock, tmp_path):
     async with running(tmp_path, 2, priorities={"n1": 0, "n2": 0}) as cluster:
-        assert "priority 0" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
+        assert "an election" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
+        assert not await found(await cluster.leader())
 
 
 async def test_a_partition_from_both_sides(autojump_clock, tmp_path):

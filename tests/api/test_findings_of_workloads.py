@@ -6,16 +6,15 @@ import os
 import pytest
 import trio
 
-from raftctl import losses
-from raftctl.elect import candidates as states
-from raftctl.elect.candidates import AILING, HELD_SILENT, RUNS, UNFIT, WAITS
-from raftctl.elect.records import SERVICES
-from raftctl.reboot import turns
+from raftctl.jobs import losses
 from raftd.api.access import DAEMON, Caller
 from raftd.api.api import Api
-from raftd.api.diagnosis import rules
 from raftd.errors import NotPermitted
 from raftd.state_machine.kv.locks import key_of
+from raftd.workloads import keys, reboots
+from raftd.workloads import services as states
+from raftd.workloads.keys import SERVICES
+from raftd.workloads.services import AILING, HELD_SILENT, RUNS, UNFIT, WAITS
 from tests.api.test_findings import found, health, later
 from tests.node.cluster import NOON, running
 
@@ -46,7 +45,7 @@ async def test_services(autojump_clock, tmp_path):
             for name, state in zip(cluster.names, said, strict=False):
                 api = Api(cluster[name].node, reload=bool)
                 lease = (await api.leases.grant(86_400_000, **ROOT)).id
-                key = key_of(f"{states.UNITS}{unit}".encode(), lease)
+                key = key_of(f"{keys.UNITS}{unit}".encode(), lease)
                 await api.store.put(key, state.encode(), lease, **ROOT)
         await trio.sleep(1)
         expected = {(code, unit): blocks for unit, (_, code, blocks) in UNITS.items() if code}
@@ -66,7 +65,9 @@ async def test_jobs(autojump_clock, tmp_path):
         await cluster.leader()
 
         async def record(node, job, **fields):
-            await cluster[node].put(f"raftd/jobs/{job}", json.dumps({"every_ms": 10**6} | fields))
+            await cluster[node].put(
+                f"raftd/jobs/{job}", json.dumps({"run": job, "every_ms": 10**6} | fields)
+            )
 
         gone = losses.this_process().replace(f":{os.getpid()}", f":{2**22 + 1}")
         await record(
@@ -81,14 +82,16 @@ async def test_jobs(autojump_clock, tmp_path):
         await record("n1", "runs", process=losses.this_process())
         await record("n1", "killed", process=gone)
         await record("n2", "it's rebooted", boot="a")
-        await cluster["n2"].put(f"{losses.BOOTS}n2", "b")
+        await cluster["n2"].put(f"{keys.BOOTS}n2", "b")
         await record("n2", "newer", boot="c")
         await record("n3", "silent")
         await cluster["n1"].put("raftd/jobs/junk", "[" * 5000)
+        await cluster["n1"].put("raftd/jobs/nameless", '{"every_ms": 1000000}')
+        await record("n1", "prophecy", result="success", started_ms=2**45)
         await trio.sleep(1)
         seen = await found(cluster["n1"])
         assert list(seen) == [
-            *(("job-failed", job) for job in ("failed", "junk")),
+            *(("job-failed", job) for job in ("failed", "junk", "nameless", "prophecy")),
             *(("job-lost", job) for job in ("it's rebooted", "killed")),
         ]
         assert seen["job-failed", "failed"].host == "n2"
@@ -103,11 +106,28 @@ async def test_jobs(autojump_clock, tmp_path):
 
 
 async def test_a_stuck_reboot_blocks_the_others(autojump_clock, tmp_path):
-    assert (rules.REBOOT_MS, rules.SILENCE_MS) == (turns.MOST_MS, losses.SILENCE_MS)
     async with running(tmp_path) as cluster:
-        await cluster["n1"].put(turns.KEY, '{"node": "n2", "boot": "a", "drained": false}')
+        await cluster["n1"].put(keys.REBOOT, '{"node": "n2", "boot": "a", "drained": false}')
         await trio.sleep(1)
         assert await found(cluster["n1"]) == {}
         later(cluster, 1801)
         for name, host in cluster.hosts.items():
             assert (await found(host))["reboot-stuck", "n2"].blocks_reboot == (name != "n2")
+
+
+@pytest.mark.parametrize("error_s", [-86_400, 86_400])
+async def test_the_leaders_wrong_clock_is_the_only_finding(autojump_clock, tmp_path, error_s):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        leader.clock_error += error_s
+        now_ms = int((NOON + trio.current_time()) * 1000)
+        await leader.put(
+            keys.REBOOT, reboots.encode(reboots.Turn("n2", "a", False, now_ms)).decode()
+        )
+        claim = {"run": "a", "every_ms": 10**6, "started_ms": now_ms}
+        await leader.put(f"{keys.JOBS}backup", json.dumps(claim))
+        await trio.sleep(1)
+        for host in cluster.hosts.values():
+            assert list(await found(host)) == [("clock-wrong", leader.name)]
+        later(cluster, 2001)
+        assert (await found(leader)).keys() >= {("reboot-stuck", "n2"), ("job-overdue", "backup")}

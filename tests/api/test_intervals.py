@@ -34,7 +34,7 @@ async def following(directory):
     async with running(directory) as cluster:
         leader = await cluster.leader()
         node = cluster["n2" if leader.node.name == "n1" else "n1"].node
-        await until(lambda: node.feature_level == features.RELEASE_0_2)
+        await until(lambda: node.feature_level >= features.RELEASE_0_2)
         yield Api(node, reload=bool), node
 
 

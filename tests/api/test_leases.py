@@ -74,7 +74,7 @@ async def test_a_session_lives_as_long_as_its_context(
 async def test_the_time_counts_from_when_the_question_was_sent(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """The answer may take long."""
+    """The answer may take long: here one round trip, since the follower is its own witness."""
 
     class Slow(Weather):
         async def hop(self, source: str, target: str) -> None:
@@ -84,10 +84,10 @@ async def test_the_time_counts_from_when_the_question_was_sent(
         await cluster.leader()
         host, _ = await cluster.followers()
         async with leases_of(host).session(caller=Caller(USER), timeout=5) as session:
-            assert trio.current_time() + TTL - session.until_ms / 1000 >= 4 * SLOW
+            assert trio.current_time() + TTL - session.until_ms / 1000 >= 2 * SLOW
             for _ in range(3):
                 held = await session.next()
-                assert trio.current_time() + TTL - held.until_ms / 1000 >= 4 * SLOW
+                assert trio.current_time() + TTL - held.until_ms / 1000 >= 2 * SLOW
 
 
 async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) -> None:
@@ -106,6 +106,7 @@ async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) 
                 await session.next()
 
 
+@pytest.mark.long
 async def test_a_session_outlives_many_leaders(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
         await cluster.leader()
@@ -158,6 +159,7 @@ async def test_a_lease_is_not_revoked_if_the_client_still_relies_on_it(
             assert resumed.until_ms > session.until_ms
 
 
+@pytest.mark.long
 async def test_a_session_to_keep_can_be_resumed_after_the_client_has_left(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -121,6 +121,7 @@ async def test_a_lock_is_held_since_the_one_before_has_left(
                 assert 60_000 <= after.since_ms - before.since_ms < 61_000
 
 
+@pytest.mark.long
 async def test_a_holder_keeps_its_lock_through_many_elections(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

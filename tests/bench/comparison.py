@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from tests.bench import events, generator
-from tests.bench.etcd import Etcd
+from tests.bench import distance, etcd, events, generator, goals
+from tests.bench.profiles import Profiles
 from tests.bench.results import Results, describe_machine
 from tests.bench.rounds import Rounds
 from tests.bench.scenarios import (
@@ -37,6 +37,11 @@ FAILOVERS = 5
 LEASES_S = 15.0
 """The TTL of each lease, and how long the cost of all is measured."""
 EVENTS = ("failover", "status", "leases", "restart")
+SELECTIONS = {
+    "goals": goals.ROWS,
+    "tls": (*(each.name for each in SCENARIOS if each.setting == " TLS"), "failover"),
+}
+"""Names for the rows of the two tables in docs/performance.md."""
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -48,7 +53,7 @@ class Plan(msgspec.Struct, frozen=True):
     rounds: int = 5
     seconds: float = 2.0
     entries: int = 100_000
-    limit: float = 1200.0
+    limit: float = 1500.0
     history_bytes: int = 16 << 20
     """Recent changes may take four times as much, so the history has the default's 64 MiB."""
     with_etcd: bool = True
@@ -57,9 +62,14 @@ class Plan(msgspec.Struct, frozen=True):
     directory: Path = Path("/var/tmp")
     """It must be on the disk that you want to measure."""
     build: Path = Path("build/bench")
+    profile: bool = False
 
     def wants(self, event: str) -> bool:
         return event in self.only if self.only else not self.quick
+
+    def stresses(self, scenario: Scenario) -> bool:
+        """Whether it gets all rounds, with samples of the full length."""
+        return bool(self.only) or scenario.headline or scenario.name in goals.ROWS
 
     @property
     def scenarios(self) -> list[Scenario]:
@@ -70,15 +80,12 @@ class Plan(msgspec.Struct, frozen=True):
 
 def compare(plan: Plan, say: Callable[[str], None]) -> Results:
     """Raises generator.Failed, or AssertionError if a cluster does not work."""
-    directory = Path(tempfile.mkdtemp(prefix="raftd-bench-", dir=plan.directory))
-    try:
-        run = _Run(plan, directory, say)
+    with tempfile.TemporaryDirectory(prefix="raftd-bench-", dir=plan.directory) as directory:
+        run = _Run(plan, Path(directory), say)
         run.speeds()
         for event in EVENTS:
             if plan.wants(event):
                 getattr(run, event)()
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
     run.found.seconds = time.monotonic() - run.begin
     return run.found
 
@@ -91,21 +98,25 @@ class _Run:
         self._directory = directory
         self._say = say
         self._clusters_made = 0
+        self._profiles = Profiles(plan.build / "profiles") if plan.profile else None
         self._commands = {"raftd": generator.command("raftd", plan.build)}
         if plan.against:
             self._commands["other"] = self._commands["raftd"]
         if plan.with_etcd:
             try:
-                self._commands["etcd"] = generator.command("etcd", plan.build)
+                command = generator.command("etcd", plan.build)
+                self.found.machine["etcd"] = etcd.program()[1]
+                self._commands["etcd"] = command
             except generator.Failed as error:
                 self.found.left_out.append(f"etcd: {error}")
 
-    def _make(self, system: str, **settings: Any) -> Cluster:
-        """A new cluster that is not started yet. `settings` are for raftd only."""
+    def _make(self, system: str, top: Path | None = None, **settings: Any) -> Cluster:
+        """A new cluster that is not started yet. `settings` are those of `Raftd`."""
         self._clusters_made += 1
-        directory = self._directory / str(self._clusters_made)
+        directory = (top or self._directory) / str(self._clusters_made)
         if system == "etcd":
-            return Etcd(directory, tls=settings.get("addresses") == "tls")
+            tls = settings.get("addresses") == "tls"
+            return etcd.Etcd(directory, tls=tls, distance=settings.get("distance"))
         source = self._plan.against if system == "other" else self._plan.source
         if str(source) in {"ipc", "tls"}:
             return Raftd(directory, name=system, **settings | {"addresses": str(source)})
@@ -119,37 +130,60 @@ class _Run:
         """The rows for gRPC have clusters of their own, because the port costs memory."""
         groups: dict[str, list[Scenario]] = {}
         for each in self._plan.scenarios:
-            if each.watchers and not shutil.which("go"):
-                self.found.left_out.append(f"{each.name}: Go is missing")
-            elif each.grpc and "etcd" not in self._commands:
-                self.found.left_out.append(f"{each.name}: it needs etcd's generator")
+            if reason := self._why_not(each):
+                self.found.left_out.append(f"{each.name}: {reason}")
             else:
-                groups.setdefault(" TLS" if each.tls else " gRPC" * each.grpc, []).append(each)
-        for kind, scenarios in groups.items():
+                groups.setdefault(each.setting, []).append(each)
+        for setting, scenarios in groups.items():
             with ExitStack() as stack:
                 clusters = self._start(stack, scenarios)
                 deadline = self._deadline(0.85)
-                rounds = Rounds(clusters, self._commands, self.found, deadline, self._say)
-                if not kind:
+                rounds = Rounds(
+                    clusters, self._commands, self.found, deadline, self._say, self._profiles
+                )
+                if not setting:
                     rounds.idle()
-                self._say(f"filling the history{kind}")
-                rounds.fill_history(self._plan.history_bytes)
+                if not scenarios[0].round_trip_ms:
+                    self._say(f"filling the history{setting}")
+                    rounds.fill_history(self._plan.history_bytes)
                 for size, trims in ((SMALL, False), (LARGE, True), (LARGE, False)):
                     if some := [
                         each for each in scenarios if (each.size, each.trims) == (size, trims)
                     ]:
-                        self._take(rounds, some, SIZES[size] + kind)
+                        self._take(rounds, some, SIZES[size] + setting)
+        if self._profiles:
+            self.found.profiles = list(self._profiles.lines())
+
+    def _why_not(self, scenario: Scenario) -> str | None:
+        if scenario.watchers and not shutil.which("go"):
+            return "Go is missing"
+        if scenario.grpc and "etcd" not in self._commands:
+            return "it needs etcd's generator"
+        if scenario.round_trip_ms and str(self._plan.against) == "ipc":
+            return "ipc cannot be delayed"
+        return distance.why_not(self._plan.build) if scenario.round_trip_ms else None
 
     def _start(self, stack, scenarios):
-        # The last connections may still be closing.
-        limits = {"connections": 4 * WATCHERS, "history_bytes": self._plan.history_bytes}
-        addresses, clusters = "tls" if scenarios[0].tls else "tcp", []
+        round_trip_ms, clusters = scenarios[0].round_trip_ms, []
+        settings = {
+            # The last connections may still be closing.
+            "limits": {"connections": 4 * WATCHERS, "history_bytes": self._plan.history_bytes},
+            "addresses": "tls" if scenarios[0].tls else "tcp",
+            "grpc": any(each.grpc for each in scenarios),
+        }
         for system in self._commands:
-            if system != "other" or not all(each.grpc for each in scenarios):
-                grpc = system == "raftd" and any(each.grpc for each in scenarios)
-                clusters.append(self._make(system, limits=limits, addresses=addresses, grpc=grpc))
-                stack.callback(clusters[-1].close)
-                clusters[-1].start()
+            if round_trip_ms:
+                memory = tempfile.TemporaryDirectory(prefix="raftd-bench-", dir=distance.MEMORY)
+                far = distance.Distance(round_trip_ms, self._plan.build)
+                top = Path(stack.enter_context(memory))
+                cluster = self._make(system, top, distance=far, **settings)
+                far.open()
+                stack.callback(far.close)
+            else:
+                cluster = self._make(system, **settings)
+            stack.callback(cluster.close)
+            cluster.start()
+            clusters.append(cluster)
         return clusters
 
     def _take(self, rounds, scenarios, values):
@@ -157,17 +191,19 @@ class _Run:
         self._say(f"values of {values}")
         if any(each.operation == "get" for each in scenarios):
             rounds.fill(scenarios[0].size)
-        if headline := [each for each in scenarios if each.headline or plan.only]:
-            rounds.take(headline, plan.rounds, plan.seconds)
+        # Delays of a fixed length make the latency steady, so shorter samples are enough.
+        seconds = plan.seconds * (0.5 if scenarios[0].round_trip_ms else 1)
+        if headline := [each for each in scenarios if plan.stresses(each)]:
+            rounds.take(headline, plan.rounds, seconds)
         if rest := [each for each in scenarios if each not in headline]:
-            rounds.take(rest, min(3, plan.rounds), plan.seconds * 0.5)
+            rounds.take(rest, min(3, plan.rounds), seconds * 0.5)
         if not scenarios[0].trims:
             rounds.remember_memory(values)
 
     def failover(self) -> None:
         for system in self._commands:
             self._say(f"failover of {system}")
-            cluster = self._make(system)
+            cluster = self._make(system, addresses="tls")
             try:
                 cluster.start()
                 times = self.found.failover_s.setdefault(system, [])

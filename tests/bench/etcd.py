@@ -3,30 +3,64 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import itertools
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from tests.bench.distance import Distance
+from tests.bench.generator import Failed
 from tests.bench.systems import NODES
+from tests.clients.unpacking import etcd_of
 from tests.etcd.authority import Authority
-from tests.package.debian import cache
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
 
+NEWEST_FIRST = ("sid", "trixie", "bookworm")
 QUOTA_BYTES = 8 << 30
 ORPHANS_DIE = ("setpriv", "--pdeathsig", "KILL")
 
 
-def program():
-    """The one that ETCD names, or etcd 3.5 if `make test-clients` has fetched it, or the one in
-    PATH."""
-    fetched = cache() / "trixie_etcd-client_etcd-server" / "usr" / "bin" / "etcd"
-    return os.environ.get("ETCD") or (str(fetched) if fetched.exists() else "etcd")
+@functools.cache
+def program() -> tuple[str, str]:
+    """The path and the version of the etcd that ETCD names, or else of the newest one that runs
+    here: Debian's are fetched into the user's cache. Raises Failed."""
+    if named := os.environ.get("ETCD"):
+        candidates = [named]
+    else:
+        candidates = ["etcd", *itertools.islice(filter(_version, _fetched()), 1)]
+    versions = {each: version for each in candidates if (version := _version(each))}
+    if not versions:
+        raise Failed(
+            f"ETCD={named} does not run"
+            if named
+            else "none could be fetched with apt, and none is in PATH; name one with ETCD="
+        )
+    newest = max(versions, key=versions.__getitem__)
+    return newest, ".".join(map(str, versions[newest]))
+
+
+def _fetched() -> Iterator[str]:
+    for suite in NEWEST_FIRST:
+        with contextlib.suppress(OSError, subprocess.CalledProcessError):
+            yield str(etcd_of(suite) / "etcd")
+
+
+def _version(path: str) -> tuple[int, ...]:
+    """Empty if the program does not run, as when it needs a newer libc."""
+    with contextlib.suppress(OSError, subprocess.CalledProcessError):
+        said = subprocess.check_output([path, "--version"], text=True, stderr=subprocess.DEVNULL)
+        if found := re.search(r"etcd Version: (\d+)\.(\d+)\.(\d+)", said):
+            return tuple(map(int, found.groups()))
+    return ()
 
 
 class Etcd:
@@ -34,13 +68,23 @@ class Etcd:
 
     name = "etcd"
 
-    def __init__(self, directory: Path, nodes: int = NODES, *, tls: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        nodes: int = NODES,
+        *,
+        tls: bool = False,
+        distance: Distance | None = None,
+    ) -> None:
         self.directory = directory
         self._ports = [(free_port(), free_port()) for _ in range(nodes)]
         self._processes: list[subprocess.Popen[bytes] | None] = [None] * nodes
         directory.mkdir(parents=True)
         self._tls = Authority(directory).settings() if tls else None
         self._tls_ports = [free_port() for _ in range(nodes)]
+        self.client_keys = directory if tls else None
+        self._listening = [distance.behind(port) if distance else port for _, port in self._ports]
+        self._disk = distance.slow_disk if distance else ()
 
     def start(self) -> None:
         for node, process in enumerate(self._processes):
@@ -64,10 +108,11 @@ class Etcd:
         with (self.directory / f"n{node}.log").open("ab") as log:
             self._processes[node] = subprocess.Popen(
                 [
-                    *(*mercy, program(), *tls, "--name", f"n{node}"),
+                    *(*self._disk, *mercy, program()[0], *tls, "--name", f"n{node}"),
                     *("--data-dir", str(self.directory / f"n{node}")),
                     *("--listen-client-urls", client, "--advertise-client-urls", client),
-                    *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+                    *("--listen-peer-urls", f"{scheme}://127.0.0.1:{self._listening[node]}"),
+                    *("--initial-advertise-peer-urls", peer),
                     *("--initial-cluster", everybody),
                     *("--quota-backend-bytes", str(QUOTA_BYTES), "--logger", "zap"),
                 ],

@@ -14,7 +14,7 @@ import msgspec
 SOURCE = Path(__file__).parent / "load"
 DEBIAN_GO = Path("/usr/share/gocode")
 ETCD_CLIENT = DEBIAN_GO / "src/go.etcd.io/etcd/clientv3"
-INSTALL = "apt install golang-go golang-etcd-server-dev etcd-server"
+INSTALL = "apt install golang-go golang-etcd-server-dev"
 
 
 class Sample(msgspec.Struct):
@@ -43,7 +43,7 @@ class Sample(msgspec.Struct):
 
 
 class Failed(Exception):
-    """A generator could not be built or ended with an error."""
+    """A program that the bench needs is missing, could not be built, or ended with an error."""
 
 
 def command(system: str, directory: Path) -> Sequence[str]:
@@ -56,8 +56,8 @@ def command(system: str, directory: Path) -> Sequence[str]:
 
 def build(system: str, directory: Path) -> Path:
     """Build the generator for `system` in `directory`, if it is not there yet."""
-    if system == "etcd" and not (ETCD_CLIENT.exists() and shutil.which("etcd")):
-        raise Failed(f"it is not installed, or its Go client is not ({INSTALL})")
+    if system == "etcd" and not (ETCD_CLIENT.exists() and shutil.which("go")):
+        raise Failed(f"Go or etcd's client for it is missing ({INSTALL})")
     binary = directory / f"{system}-load"
     sources = [SOURCE / "main.go", SOURCE / f"{system}.go"]
     if binary.exists() and all(

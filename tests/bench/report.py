@@ -5,11 +5,13 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Iterator
 
+from tests.bench.distance import SYNC_MS
 from tests.bench.generator import Sample
-from tests.bench.goals import MANY_ENTRIES, Goal, failover, goals
+from tests.bench.goals import Goal, goals
 from tests.bench.processes import MIB
 from tests.bench.results import Results
 from tests.bench.scenarios import LEASES, WATCHERS, WINDOW
+from tests.bench.systems import ELECTION_TIMEOUT_MS
 
 QUIET_CORES = 0.1
 """With less than this, other processes did not disturb the measurement."""
@@ -34,7 +36,10 @@ def report(found: Results) -> Iterator[str]:
     yield from _memory(found)
     yield from _events(found)
     yield ""
-    yield from _goals(goals(found))
+    yield from _goals(goals([found]))
+    if found.profiles:
+        yield ""
+        yield from found.profiles
     if found.left_out:
         yield ""
         yield from (f"Left out: {reason}" for reason in found.left_out)
@@ -58,22 +63,23 @@ def _speeds(found: Results) -> Iterator[str]:
     systems = found.systems()
     others = [system for system in systems if system != "raftd" and "raftd" in systems]
     heads = "".join(f" | {name:^30}" for name in systems)
-    yield f"{'':18}{heads}"
-    yield " " * 18 + f" | {'op/s':>7} {'p50 ms':>7} {'p99 ms':>7} {'CPU s':>6}" * len(systems)
+    yield f"{'':22}{heads}"
+    yield " " * 22 + f" | {'op/s':>7} {'p50 ms':>7} {'p99 ms':>7} {'CPU s':>6}" * len(systems)
     for scenario in _scenarios(found, systems):
-        yield f"{scenario:18}" + "".join(f" | {_speed(found, scenario, each)}" for each in systems)
+        yield f"{scenario:22}" + "".join(f" | {_speed(found, scenario, each)}" for each in systems)
     for other in others:
         yield ""
         heads = "".join(f" | {name:17}" for name in ("op/s", "p50", "p99", "CPU"))
-        yield f"{'raftd / ' + other:18}{heads}".rstrip()
+        yield f"{'raftd / ' + other:22}{heads}".rstrip()
         for scenario in _scenarios(found, [other]):
-            yield f"{scenario:18}{_ratios(found, scenario, other)}"
+            yield f"{scenario:22}{_ratios(found, scenario, other)}"
     yield "CPU s: processor seconds of all servers for 10,000 operations."
     yield f"pipelined: {WINDOW} calls in flight on one connection."
     yield "txn: puts a key if another one does not exist."
     yield f"watched: a put ends when {WATCHERS:,} watchers have seen it."
     yield "watch-1-follower: from the start of a put until a watcher on a follower has it."
     yield "tls: between the nodes; with grpc also from the clients."
+    yield f"1ms, 10ms: the round trip between the nodes, with TLS and syncs of {SYNC_MS} ms."
     if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"
         yield "as raftd's always have; the ratios there are of raftd's usual figures to that."
@@ -109,7 +115,7 @@ def _spread(ratios):
 
 
 def _processor(found: Results) -> Iterator[str]:
-    yield f"CPU seconds for 10,000 operations, each process{'':10} leader  followers  generator"
+    yield f"CPU seconds for 10,000 operations, each process{'':14} leader  followers  generator"
     for scenario in dict.fromkeys(row.scenario for row in found.rows):
         for system in found.systems():
             rows = [r for r in found.rows if (r.scenario, r.system) == (scenario, system)]
@@ -121,7 +127,7 @@ def _processor(found: Results) -> Iterator[str]:
                 for values in zip(*(_shares(row.sample, row.leader) for row in rows), strict=True)
             )
             yield (
-                f"{scenario:18} {system:10}{'':28} {leader:6.2f}     {followers:6.2f}     "
+                f"{scenario:22} {system:10}{'':28} {leader:6.2f}     {followers:6.2f}     "
                 f"{generator:6.2f} ({share:3.0%})"
             )
     for system, cores in found.idle_cores.items():
@@ -154,9 +160,9 @@ def _memory(found: Results) -> Iterator[str]:
 
 def _events(found: Results) -> Iterator[str]:
     for system, times in found.failover_s.items():
-        ratio = failover(found, system) or 0.0
+        ratio = statistics.median(times or [0.0]) * 1000 / statistics.fmean(ELECTION_TIMEOUT_MS)
         yield (
-            f"Failover of {system}, kill -9 of the leader to the next acknowledged put: "
+            f"Failover of {system} with TLS, kill -9 of the leader to the next acknowledged put: "
             + " ".join(f"{each:.2f}" for each in times)
             + f" s; median {ratio:.2f} mean election timeouts."
         )
@@ -173,14 +179,9 @@ def _events(found: Results) -> Iterator[str]:
 
 
 def _goals(all_goals: list[Goal]) -> Iterator[str]:
-    yield "Goals: ratios raftd / etcd, where nothing else is said"
+    yield "Goals: ratios raftd / etcd"
     for goal in all_goals:
         sign = "<=" if goal.at_most else ">="
-        digits = 0 if goal.unit == "ms" else 2
-        value = "not measured" if goal.value is None else f"{goal.value:.{digits}f}"
-        met = {True: "met", False: "NOT MET", None: ""}[goal.met]
-        unit = "" if goal.unit == "x" else f" {goal.unit}"
-        value = f"{value:>12} {_spread(goal.rounds):12}"
-        yield f"  {goal.what:48} {value} {sign} {goal.limit:g}{unit:4} {met}".rstrip()
-    if any(goal.value is None and f"{MANY_ENTRIES:,}" in goal.what for goal in all_goals):
-        yield f"  (`make bench ENTRIES={MANY_ENTRIES}` measures a restart with so many)"
+        value = "not measured" if goal.value is None else f"{goal.value:.2f}"
+        met = {True: "met", False: "MISSED", None: ""}[goal.met]
+        yield f"  {goal.what:28} {value:>12} {sign} {goal.limit:<4g} {met}".rstrip()

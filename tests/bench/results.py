@@ -14,7 +14,6 @@ from pathlib import Path
 import msgspec
 
 from raftd import __version__
-from tests.bench import etcd
 from tests.bench.generator import Sample
 
 
@@ -65,6 +64,8 @@ class Results(msgspec.Struct):
     status_s: list[float] = []
     """`raftctl status`, from start to exit"""
     status_cpu_s: float = 0.0
+    profiles: list[str] = []
+    """lines about the functions that took the most time"""
     left_out: list[str] = []
     """what was not measured, and why"""
     seconds: float = 0.0
@@ -137,7 +138,6 @@ def describe_machine(directory: Path) -> dict[str, str]:
         "kernel": platform.release(),
         "disk": f"{filesystem(directory)}, {directory}",
         "raftd": f"{__version__}, Python {sys.version.split()[0]}",
-        "etcd": _first_line(etcd.program(), "--version").removeprefix("etcd Version: "),
         "go": _first_line("go", "version").removeprefix("go version "),
     }
 

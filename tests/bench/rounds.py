@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 
 from raftd.node.admin.trimming import RECENT_FACTOR
 from raftd.state_machine.kv.history import EVENT_BYTES
 from tests.bench import generator
 from tests.bench.generator import Sample
 from tests.bench.processes import cpu_seconds, memory
+from tests.bench.profiles import Profiles
 from tests.bench.results import MemoryRow, Results, Row
 from tests.bench.scenarios import KEYS, SMALL, WINDOW, Scenario
 from tests.bench.systems import Cluster
@@ -33,6 +35,7 @@ class Rounds:
         results: Results,
         deadline: float,
         say: Callable[[str], None],
+        profiles: Profiles | None = None,
     ) -> None:
         """`commands` has the generator for each system. `deadline` is a time of
         time.monotonic()."""
@@ -41,6 +44,7 @@ class Rounds:
         self._results = results
         self._deadline = deadline
         self._say = say
+        self._profiles = profiles
 
     def idle(self) -> None:
         """Measure the cost of idle clusters."""
@@ -89,10 +93,9 @@ class Rounds:
                 for cluster in self._clusters[:: -1 if number % 2 else 1]:
                     if scenario.apart and cluster.name != "etcd" and not scenario.grpc:
                         continue
-                    if scenario.grpc and cluster.name == "other":
-                        continue
                     leader = cluster.leader()
-                    sample = self._measure(cluster, leader, scenario, seconds)
+                    with self._profiling(cluster, leader, scenario):
+                        sample = self._measure(cluster, leader, scenario, seconds)
                     row = Row(scenario.name, cluster.name, number, leader, sample)
                     self._results.rows.append(row)
             longest = max(longest, time.monotonic() - begin)
@@ -107,6 +110,15 @@ class Rounds:
                     MemoryRow(cluster.name, after, pid == leader, now.peak, now.anonymous)
                 )
 
+    def _profiling(self, cluster: Cluster, leader: int, scenario: Scenario):
+        if not self._profiles or cluster.name != "raftd":
+            return nullcontext()
+        pids = cluster.pids()
+        roles = {"leader": pids[leader]}
+        if scenario.forwarded or scenario.watched_apart:
+            roles["follower"] = pids[(leader + 1) % len(pids)]
+        return self._profiles.taking(scenario.name, roles)
+
     def _measure(self, cluster: Cluster, leader: int, scenario: Scenario, seconds: float) -> Sample:
         pids = cluster.pids()
         shape: dict[str, object] = (
@@ -118,8 +130,8 @@ class Rounds:
             shape["watchers"] = scenario.watchers
         if scenario.watched_apart:
             shape["watch-at"] = cluster.target((leader + 1) % len(pids))
-        if scenario.grpc and scenario.tls:
-            shape["tls"] = cluster.directory
+        if scenario.grpc and cluster.client_keys:
+            shape["tls"] = cluster.client_keys
         return self._generate(
             cluster,
             (leader + 1) % len(pids) if scenario.forwarded else leader,
@@ -127,7 +139,7 @@ class Rounds:
             operation=scenario.operation,
             size=scenario.size,
             keys=KEYS[scenario.size],
-            warm=f"{WARM_S}s",
+            warm=f"{min(WARM_S, seconds / 4)}s",
             duration=f"{seconds}s",
             pids=",".join(map(str, pids)),
             **shape,

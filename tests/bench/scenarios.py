@@ -14,6 +14,7 @@ WINDOW = 1000
 """The number of calls in flight on the only connection of a pipelined scenario."""
 WATCHERS = 1000
 LEASES = 10_000
+ROUND_TRIPS_MS = (1, 10)
 
 
 class Scenario(msgspec.Struct, frozen=True):
@@ -23,9 +24,10 @@ class Scenario(msgspec.Struct, frozen=True):
     raftd this makes no difference, because each client has its own connection to the socket.
     Otherwise, etcd's clients share one gRPC connection, as the goroutines of one program do,
     because etcd is fastest that way. `watchers`: so many watch all keys, and a put ends when they
-    have seen it. `headline`: there are goals for it. `grpc`: raftd is asked at its etcd port, by
+    have seen it. `headline`: a quick run has it. `grpc`: raftd is asked at its etcd port, by
     the same generator as etcd. `tls`: between the nodes, and with `grpc` also from the clients.
-    `watched_apart`: the watchers are on a follower. `trims`: the history has only small values."""
+    `watched_apart`: the watchers are on a follower. `trims`: the history has only small values.
+    `round_trip_ms`: between the nodes, which then also have disks of their own (distance.py)."""
 
     name: str
     operation: str = "put"
@@ -40,6 +42,14 @@ class Scenario(msgspec.Struct, frozen=True):
     tls: bool = False
     watched_apart: bool = False
     trims: bool = False
+    round_trip_ms: int = 0
+
+    @property
+    def setting(self) -> str:
+        """Scenarios with the same setting share their clusters."""
+        if self.round_trip_ms:
+            return f" TLS, {self.round_trip_ms} ms"
+        return " TLS" if self.tls else " gRPC" if self.grpc else ""
 
 
 def _small(operation: str) -> list[Scenario]:
@@ -61,6 +71,28 @@ def _large(operation: str) -> list[Scenario]:
         for clients in (1, 16, 100)
     ]
     return [*found, Scenario(f"{operation}-pipelined-16k", operation, size=LARGE, pipelined=True)]
+
+
+def _distant(round_trip_ms: int) -> list[Scenario]:
+    shapes = {
+        "get-1": {"operation": "get"},
+        "put-1": {},
+        "txn-1": {"operation": "txn"},
+        "watch-1": {"watchers": 1},
+        "get-8": {"operation": "get", "clients": 8},
+        "put-8": {"clients": 8},
+    }
+    return [
+        Scenario(
+            f"{round_trip_ms}ms-{place}-{name}",
+            forwarded=place == "follower",
+            tls=True,
+            round_trip_ms=round_trip_ms,
+            **shape,
+        )
+        for place in ("follower", "leader")
+        for name, shape in shapes.items()
+    ]
 
 
 SCENARIOS = (
@@ -90,4 +122,5 @@ SCENARIOS = (
     Scenario("tls-get-100", "get", 100, tls=True),
     Scenario("tls-grpc-put-100", clients=100, grpc=True, tls=True),
     Scenario("tls-grpc-get-100", "get", 100, grpc=True, tls=True),
+    *(each for round_trip_ms in ROUND_TRIPS_MS for each in _distant(round_trip_ms)),
 )

@@ -8,7 +8,8 @@ import sys
 from pathlib import Path
 from typing import Any, Protocol
 
-from tests.certificates import make
+from raftd.state_machine import features
+from tests.bench.distance import Distance
 from tests.etcd.authority import Authority
 from tests.system.client import CallError, NoAnswer, NoConnection
 from tests.system.cluster import free_port
@@ -24,6 +25,8 @@ class Cluster(Protocol):
     """The nodes have numbers from 0."""
 
     name: str
+    client_keys: Path | None
+    """the directory with the keys for etcd's generator, if that needs TLS"""
 
     def start(self) -> None:
         """Start all nodes that do not run, and wait for a leader."""
@@ -72,6 +75,7 @@ class Raftd:
         source: Path | None = None,
         addresses: str = "tcp",
         grpc: bool = False,
+        distance: Distance | None = None,
         **settings: Any,
     ) -> None:
         """`source` is the tree of the raftd to run; the default is this one. `addresses` is tcp,
@@ -85,7 +89,8 @@ class Raftd:
             scheme = "tls+tcp" if addresses == "tls" else "tcp"
             members = {name: f"{scheme}://127.0.0.1:{free_port()}" for name in names}
         if addresses == "tls":
-            make(directory / "tls", *names)
+            command = ["raftd", "certificates", "--directory", directory / "tls", *names]
+            subprocess.run([sys.executable, "-m", *command], capture_output=True, check=True)
         self.nodes = [
             Node(
                 directory / name,
@@ -102,7 +107,13 @@ class Raftd:
             for name in names
         ]
         self._tls = Authority(directory).settings() if grpc and addresses == "tls" else None
+        self.client_keys = directory if self._tls else None
+        self._is_this_tree = source is None
         for node in self.nodes:
+            if distance:
+                host, _, port = node.settings["listen"].rpartition(":")
+                node.settings["listen"] = f"{host}:{distance.behind(int(port))}"
+                node.wrapper = distance.slow_disk
             if self._tls:
                 node.settings["etcd"] = self._tls | {"listen": f"https://127.0.0.1:{free_port()}"}
             elif grpc:
@@ -118,6 +129,11 @@ class Raftd:
             if not node.running:
                 node.start()
         leader = self.leader()
+        if self._is_this_tree:
+            wait_until(
+                lambda: self._feature_level(leader) == features.SUPPORTED,
+                "the cluster uses the newest feature level",
+            )
         if self._tls:
             raftctl = [sys.executable, "-m", "raftctl", "--socket", self.target(leader)]
             admit = [*raftctl, "clients", "add", "server", "--all"]
@@ -125,6 +141,12 @@ class Raftd:
                 lambda: not subprocess.run(admit, capture_output=True, check=False).returncode,
                 "the generator is admitted",
             )
+
+    def _feature_level(self, node: int) -> float:
+        with self.nodes[node].client() as client:
+            metrics = client.call("Node.GetMetrics")["metrics"]
+        (level,) = (each for each in metrics if each["name"] == "raftd_feature_level")
+        return level["samples"][0]["value"]
 
     def start_node(self, node: int) -> None:
         self.nodes[node].start()

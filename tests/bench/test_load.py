@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.bench import comparison, generator
+from tests.bench import comparison, distance, generator
 from tests.bench.comparison import Plan, compare
 from tests.bench.measuring import Measurement, Options, parse
 from tests.bench.systems import NODES
@@ -66,6 +67,25 @@ def test_without_go_the_generator_is_python(
         generator.command("etcd", tmp_path)
 
 
+def test_the_bench_needs_no_tool_of_developers() -> None:
+    blocked = "import sys; sys.modules.update(pytest=None, grpc=None, hypothesis=None)"
+    imports = "import tests.bench.__main__, tests.bench.growth"
+    subprocess.run([sys.executable, "-c", f"{blocked}; {imports}"], check=True)
+
+
+@pytest.mark.long
+@pytest.mark.system
+def test_a_distant_put_takes_at_least_a_round_trip_and_a_sync(tmp_path: Path) -> None:
+    if reason := distance.why_not(tmp_path):
+        pytest.skip(reason)
+    plan = Plan(
+        ["10ms-leader-put-1"], rounds=1, with_etcd=False, directory=tmp_path, build=tmp_path
+    )
+    (row,) = compare(plan, lambda _: None).rows
+    assert row.sample.errors == 0, row.sample.first_error
+    assert row.sample.p50_ms >= 10 + distance.SYNC_MS
+
+
 @pytest.mark.long
 @pytest.mark.system
 @pytest.mark.parametrize("language", ["go", "python"])
@@ -106,7 +126,7 @@ def test_scenarios_without_time_are_left_out_and_named(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     plan = Plan(only=["restart", "failover"], limit=0, with_etcd=False, directory=tmp_path)
-    monkeypatch.setattr(comparison._Run, "_make", lambda *_: Idle())
+    monkeypatch.setattr(comparison._Run, "_make", lambda *_, **__: Idle())
     found = compare(plan, lambda _: None)
     assert found.failover_s == {"raftd": []}
     assert found.left_out == ["restart of raftd: no time"]

@@ -7,10 +7,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.bench.comparison import Plan
 from tests.bench.generator import Sample
-from tests.bench.goals import Goal, goals
+from tests.bench.goals import ROWS, Goal, goals
 from tests.bench.report import report
 from tests.bench.results import MemoryRow, Restart, Results, Row, describe_machine, read
+from tests.bench.summary import summary
 
 MACHINE = {"cpu": "2 x Abacus", "disk": "ext4, /var/tmp"}
 SAMPLE = Sample(
@@ -42,7 +44,7 @@ def rows(scenario: str, system: str, *operations: int, p50_ms: float = 1.0) -> l
 
 
 def goal(found: Results, words: str) -> Goal:
-    (only,) = (each for each in goals(found) if words in each.what)
+    (only,) = (each for each in goals([found]) if words in each.what)
     return only
 
 
@@ -60,57 +62,58 @@ def test_rounds_that_only_one_of_them_had_do_not_count() -> None:
     assert found.ratio("put-16", "raftd", lambda sample: sample.rate) is None
 
 
-@pytest.mark.parametrize(("raftd", "met"), [(1_499, False), (1_500, True)])
+def both(scenario: str, operations: int = 1_000, p50_ms: float = 1.0) -> list[Row]:
+    """etcd has 1,000 operations and 1 ms."""
+    return rows(scenario, "raftd", operations, p50_ms=p50_ms) + rows(scenario, "etcd", 1_000)
+
+
+@pytest.mark.parametrize(("raftd", "met"), [(899, False), (900, True)])
 def test_a_higher_value_meets_a_goal_for_speed(raftd: int, met: bool) -> None:
-    found = Results(MACHINE, rows("put-100", "raftd", raftd) + rows("put-100", "etcd", 1_000))
-    assert next(each for each in goals(found) if each.what == "put-100 per second").met is met
+    assert goal(Results(MACHINE, both("grpc-get-100", raftd)), "grpc-get-100").met is met
 
 
-@pytest.mark.parametrize(("p50_ms", "met"), [(1.0, False), (0.9, True)])
-def test_a_lower_value_meets_a_goal_for_latency(p50_ms: float, met: bool) -> None:
-    ours = rows("put-1", "raftd", 1, p50_ms=p50_ms)
-    found = Results(MACHINE, ours + rows("put-1", "etcd", 1))
-    assert goal(found, "put-1 p50").met is met
+@pytest.mark.parametrize(("p50_ms", "word"), [(0.61, "MISSED"), (0.6, "met")])
+def test_a_lower_value_meets_a_goal_for_latency(p50_ms: float, word: str) -> None:
+    found = Results(MACHINE, both("10ms-follower-get-1", p50_ms=p50_ms))
+    (line,) = (each for each in report(found) if each.startswith("  10ms-follower-get-1 p50"))
+    assert line.split()[2:] == [f"{p50_ms:.2f}", "<=", "0.6", word]
 
 
-def test_some_goals_compare_two_scenarios() -> None:
-    found = Results(MACHINE)
-    found.rows = rows("put-pipelined", "raftd", 6_000) + rows("put-100", "etcd", 1_000)
-    found.rows += rows("put-100-forwarded", "raftd", 600) + rows("put-100", "raftd", 1_000)
-    assert goal(found, "pipelined").value == 6.0
-    assert goal(found, "100-forwarded").value == pytest.approx(0.6)
-    assert goal(found, "100-forwarded").met is False
+def test_each_goal_has_a_scenario() -> None:
+    assert {each.name for each in Plan(only=ROWS).scenarios} == set(ROWS)
 
 
-def test_goals_for_memory_failover_and_restart_are_judged() -> None:
+def test_the_goal_for_memory_is_judged_after_its_work() -> None:
     found = Results(MACHINE)
     found.memory = [
-        MemoryRow("raftd", "128 B", True, 40 << 20, 0),
-        MemoryRow("raftd", "128 B", False, 400 << 20, 0),
-        MemoryRow("etcd", "128 B", True, 100 << 20, 0),
+        MemoryRow("raftd", "128 B gRPC", True, 40 << 20, 0),
+        MemoryRow("raftd", "128 B gRPC", False, 400 << 20, 0),
+        MemoryRow("etcd", "128 B gRPC", True, 100 << 20, 0),
         MemoryRow("etcd", "16 KiB", True, 999 << 20, 0),
     ]
-    found.failover_s = {"raftd": [1.2, 9.0, 1.5]}
-    found.status_s = [0.1, 0.2, 0.3]
-    found.restarts = [
-        Restart("raftd", 1_000_000, rebuilt=False, seconds=2.0),
-        Restart("raftd", 1_000_000, rebuilt=True, seconds=6.0),
-        Restart("etcd", 1_000_000, rebuilt=False, seconds=60.0),
-    ]
     assert goal(found, "memory").met is None, "nothing was asked of them yet"
-    found.rows = rows("put-400", "raftd", 1) + rows("put-400", "etcd", 1)
+    found.rows = both("grpc-get-100") + both("grpc-put-100") + both("grpc-txn-100")
     assert goal(found, "memory").value == pytest.approx(0.4)
-    assert goal(found, "failover").value == 1.0, "mean election timeout: 1.5 s"
-    assert goal(found, "status").met is False
-    killed, lost = (each for each in goals(found) if each.what.startswith("restart"))
-    assert (killed.value, killed.met) == (2.0, True)
-    assert (lost.value, lost.met) == (6.0, False)
 
 
-def test_a_restart_with_few_entries_leaves_the_goal_open() -> None:
+def test_the_report_has_failovers_and_restarts() -> None:
     found = Results(MACHINE, restarts=[Restart("raftd", 1_000, rebuilt=False, seconds=0.1)])
-    assert [each.met for each in goals(found) if each.what.startswith("restart")] == [None, None]
-    assert "`make bench ENTRIES=1000000`" in "\n".join(report(found))
+    found.failover_s = {"raftd": [1.2, 9.0, 1.5]}
+    lines = "\n".join(report(found))
+    assert "median 1.00 mean election timeouts" in lines, "the mean is 1.5 s"
+    assert "Restart of raftd, 1,000 entries, killed: 0.10 s." in lines
+
+
+def test_a_summary_has_the_median_of_the_runs() -> None:
+    runs = [
+        Results(MACHINE, both("1ms-follower-get-1", p50_ms=each) + both("tls-put-1", 2_000))
+        for each in (0.5, 2.0, 0.9)
+    ]
+    runs[1].rows[0].sample.errors = 3
+    lines = "\n".join(summary(runs)).replace("\N{EN DASH}", "-")
+    assert "| `1ms-follower-get-1` | 0.90 ms | 0.90 (0.50-2.00) | ≤ 0.8, missed |" in lines
+    assert "| `tls-put-1` | 1,000 | 1.00 | 2.00 (2.00-2.00) |" in lines
+    assert "1ms-follower-get-1, raftd: 3 ERRORS" in lines
 
 
 def test_the_report_has_both_systems_and_their_ratio() -> None:
@@ -122,9 +125,9 @@ def test_the_report_has_both_systems_and_their_ratio() -> None:
     table = [" ".join(line.split()) for line in lines if line.startswith("put-100 ")]
     assert table[0] == "put-100 | 2,000 1.00 4.0 2.00 | 500 2.00 4.0 8.00"
     assert table[1].startswith("put-100 | 4.00 (3.00-6.00) | 0.50 (0.50-0.50) | 1.00 ")
-    _, apart = (line for line in lines if line.startswith("put-100-apart      |"))
+    _, apart = (line for line in lines if line.startswith("put-100-apart          |"))
     assert apart.split()[2::3] == ["8.00", "1.00", "1.00", "0.12"], "against raftd's put-100"
-    assert all(len(line) <= 111 for line in lines)
+    assert all(len(line) <= 115 for line in lines)
 
 
 def test_the_report_says_who_used_the_processor() -> None:

@@ -34,6 +34,7 @@ _JSON = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.sampled_from(CALLS), st.fixed_dictionaries({}, optional=dict.fromkeys(_FIELDS, _JSON)))
 def test_any_reply_gives_a_value_or_the_one_exception(call: Call[Any], reply: Any) -> None:
     try:

@@ -47,6 +47,7 @@ def test_a_key_and_its_past(client: Client) -> None:
     assert [event.text for event in client.history("app/", prefix=True, limit=2)] == [None, "green"]
 
 
+@pytest.mark.long
 def test_a_long_range_and_a_long_history(client: Client) -> None:
     names = [f"k{number:04}" for number in range(2500)]
     for begin in range(0, 2500, 500):

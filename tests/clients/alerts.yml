@@ -176,3 +176,20 @@ tests:
           - {labels: '{alertname="RaftdRequestsFail", severity="warning"}', value: 1}
           - {labels: '{alertname="RaftdSlowCommits", severity="warning"}', value: 1}
           - {labels: '{alertname="RaftdEventLoopDelayed", severity="warning"}', value: 1}
+
+  - name: a service fails over, and returns to its preferred host
+    interval: 1m
+    input_series:
+      - series: raftd_unit_failover_timestamp_seconds{cluster_id="c", node="a", unit="app"}
+        values: 0x20 1230 1230 0x20
+    promql_expr_test:
+      - expr: count by (alertname, unit) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, unit) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RaftdServiceFailedOver", unit="app"}', value: 1}
+      - expr: count by (alertname, unit) (ALERTS{alertstate="firing"})
+        eval_time: 37m
+        exp_samples: []

@@ -48,12 +48,12 @@ def program():
 
 
 @contextmanager
-def api_server(directory, urls):
+def api_server(directory, urls, *options):
     authority = Authority(directory)
     authority.issue("server")
     client, log = Client(authority), directory / "log"
     (directory / "tokens").write_text(f"{client.token},test,1,system:masters\n")
-    command = [program(), *_OPTIONS.split(), f"--secure-port={client.port}"]
+    command = [program(), *_OPTIONS.split(), *options, f"--secure-port={client.port}"]
     command.append(f"--etcd-servers={','.join(urls)}")
     with (
         log.open("w") as errors,

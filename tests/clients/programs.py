@@ -1,53 +1,34 @@
-"""Programs of Debian 12 and 13, unpacked into the user's cache. This needs apt, but not root."""
+"""Runs Debian's programs, above all etcd in several versions."""
 
-import fcntl
 import os
 import subprocess
-import tempfile
-from contextlib import contextmanager
-from pathlib import Path
+import sys
+from contextlib import contextmanager, suppress
+from functools import lru_cache
 
+from tests.clients.unpacking import etcd_of
 from tests.etcd.clients import Json
-from tests.package.debian import cache
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
 
 SUITES = {"3.4": "bookworm", "3.5": "trixie"}
-MIRROR = os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian")
-KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+NEWEST = "newest"
+"""The version of etcd in Debian unstable, which has fixes that Debian 13's lacks."""
 
 
-def unpacked(suite, *packages):
-    """A tree with the files of these packages, without those that they depend on."""
-    tree = cache() / "_".join([suite, *packages])
-    tree.parent.mkdir(parents=True, exist_ok=True)
-    with Path(f"{tree}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not tree.is_dir():
-            with tempfile.TemporaryDirectory(dir=tree.parent) as scratch:
-                for package in _download(Path(scratch), suite, packages):
-                    subprocess.run(["dpkg-deb", "-x", package, f"{scratch}/tree"], check=True)
-                Path(scratch, "tree").rename(tree)
-    return tree
+def etcd_program(name, version=NEWEST):
+    return (_newest_etcd() if version == NEWEST else etcd_of(SUITES[version])) / name
 
 
-def _download(place, suite, packages):
-    (place / "lists" / "partial").mkdir(parents=True)
-    (place / "sources.list").write_text(f"deb [signed-by={KEYRING}] {MIRROR} {suite} main\n")
-    options = [
-        f"-oDir::Etc::sourcelist={place}/sources.list",
-        "-oDir::Etc::sourceparts=-",
-        f"-oDir::State::lists={place}/lists",
-        "-oDir::State::status=/dev/null",
-        f"-oDir::Cache={place}",
-    ]
-    for command in (["update"], ["download", *packages]):
-        subprocess.run(["apt-get", "-qq", *options, *command], check=True, cwd=place)
-    return list(place.glob("*.deb"))
-
-
-def etcd_program(name, version="3.5"):
-    return unpacked(SUITES[version], "etcd-client", "etcd-server") / "usr" / "bin" / name
+@lru_cache
+def _newest_etcd():
+    """Debian 13's, if unstable's cannot be fetched, needs a newer libc, or is no longer 3.5."""
+    with suppress(OSError, subprocess.CalledProcessError):
+        programs = etcd_of("sid")
+        if b"Version: 3.5." in subprocess.check_output([programs / "etcd", "--version"]):
+            return programs
+    sys.stderr.write("Debian unstable has no etcd 3.5 that runs here; using Debian 13's\n")
+    return etcd_of(SUITES["3.5"])
 
 
 @contextmanager
@@ -61,7 +42,7 @@ def running(*command, **options):
 
 
 @contextmanager
-def real_etcd(directory, version="3.5", url=None):
+def real_etcd(directory, version=NEWEST, url=None):
     """A cluster of one etcd. Yields its URL."""
     url, peer = url or f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
 

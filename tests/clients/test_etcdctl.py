@@ -8,9 +8,10 @@ import sys
 
 import pytest
 
-from tests.clients.programs import SUITES, etcd_program, running
+from tests.clients import moving
+from tests.clients.programs import SUITES, etcd_program, real_etcd, running
 from tests.etcd.authority import Authority
-from tests.etcd.clients import url_of
+from tests.etcd.clients import url_of, with_ports
 from tests.etcd.test_daemon import raftctl
 from tests.system.cluster import Cluster
 from tests.system.waiting import wait_until
@@ -92,10 +93,24 @@ def test_the_cluster(etcdctl, cluster):
     assert "Finished" in etcdctl("defrag")
 
 
-def test_other_commands_name_raftds_way(etcdctl, tmp_path):
-    assert "raftctl snapshot save" in etcdctl(f"snapshot save {tmp_path}/db", fails=True)
+def test_a_snapshot_restores_in_etcd_and_in_raftd(etcdctl, tmp_path):
+    lease = etcdctl("lease grant 600").split()[1]
+    etcdctl(f"put leased 1 --lease={lease}")
+    etcdctl("put large", "x" * 1_000_000)
+    expected = json.loads(etcdctl("get --from-key ! -w json"))["kvs"]
+    etcdctl(f"snapshot save {tmp_path}/db")
+    moving.restore_etcd(tmp_path / "db", tmp_path / "etcd")
+    with real_etcd(tmp_path / "etcd") as url, with_ports(Cluster(1)) as new:
+        moving.restore(new, tmp_path / "db", "--keep-leases")
+        for each in (url, url_of(new.start()["node1"])):
+            found = moving.etcdctl(each, "get", "--from-key", "!", "-w", "json")
+            assert json.loads(found)["kvs"] == expected
+            assert "TTL(600s)" in moving.etcdctl(each, "lease", "timetolive", lease)
+
+
+def test_other_commands_name_raftds_way(etcdctl):
     assert "raftctl members remove" in etcdctl("member remove 1", fails=True)
-    assert "instead of users" in etcdctl("user list", fails=True)
+    assert "raftctl clients" in etcdctl("user list", fails=True)
 
 
 def test_its_locks_and_those_of_raftctl_exclude_each_other(etcdctl):

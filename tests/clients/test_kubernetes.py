@@ -1,20 +1,34 @@
 """kube-apiserver on raftd. It reads secrets from the store, and ConfigMaps from its cache."""
 
+import os
+import re
 import signal
+import subprocess
+import sys
 from contextlib import ExitStack
 from itertools import islice
+from pathlib import Path
 
 import pytest
 
 from tests.clients import moving
-from tests.clients.kubernetes import PATIENCE, api_server
+from tests.clients.kubernetes import PATIENCE, VERSION, api_server, program
 from tests.clients.programs import real_etcd
 from tests.etcd.clients import url_of, with_ports
+from tests.etcd.test_daemon import raftctl
 from tests.system.cluster import CALM, Cluster
+from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.xdist_group("kubernetes")]
 both_kinds = pytest.mark.parametrize("kind", ["secrets", "configmaps"])
+
+_INIT = """---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {{advertiseAddress: 192.0.2.1}}
+nodeRegistration: {{name: localhost, criSocket: "unix://{}/none.sock", imagePullPolicy: Never}}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -139,3 +153,53 @@ def test_it_moves_from_etcd_and_back_without_a_restart(tmp_path):
         cluster.kill_all()
         with real_etcd(tmp_path / "new", url=url):
             check_goes_on("c")
+
+
+@pytest.mark.parametrize("version", [None, "3.5.16"])
+def test_the_manuals_steps_with_kubeadm_and_tls(tmp_path, version):
+    """With the older version, kubeadm's check is seen to fail."""
+    if os.geteuid():
+        pytest.skip("kubeadm checks nothing unless root runs it")
+    page = (REPOSITORY / "docs/kubernetes.md").read_text()
+    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
+    with with_ports(Cluster(3, **CALM)) as cluster:
+        for node in cluster:
+            node.settings["etcd"] = {"listen": url_of(node).replace("http:", "https:")}
+            node.settings["etcd"] |= {"version": version} if version else {}
+        cluster.start().wait_for_leader()
+        urls, socket = [*map(url_of, cluster)], cluster["node1"].socket
+        alias = f'raftctl() {{ {sys.executable} -m raftctl --socket {socket} "$@"; }}\n'
+        wait_until(lambda: _has_all_authorities(cluster), "each port has its certificate")
+        moving.run("sh", "-ec", alias + blocks["sh"], cwd=tmp_path)
+        config = blocks["yaml"].replace("/etc/kubernetes/pki/raftd", str(tmp_path))
+        config = re.sub(r"\[https.*\]", f"[{', '.join(urls)}]", config)
+        (tmp_path / "kubeadm.yaml").write_text(f"{config}kubernetesVersion: v{VERSION}.0\n")
+        if version:
+            assert "ERROR ExternalEtcdVersion" in _preflight(tmp_path)
+            return
+        files = {"ca": "ca.pem", "cert": "apiserver.pem", "key": "apiserver.key"}
+        options = [f"--etcd-{kind}file={tmp_path / name}" for kind, name in files.items()]
+        (tmp_path / "kube").mkdir()
+        with api_server(tmp_path / "kube", urls, *options) as kube:
+            events = kube.watch(path := space(kube, "secrets"))
+            kube.create(path, "a")
+            assert next(events) == ("ADDED", "a")
+        printed = _preflight(tmp_path)
+        assert "validating the external etcd version" in printed
+        assert "ExternalEtcd" not in printed
+
+
+def _has_all_authorities(cluster):
+    return raftctl(cluster["node1"], "clients ca").count("BEGIN CERTIFICATE") == len([*cluster])
+
+
+def _preflight(directory):
+    """What it prints. It fails anyway before it pulls images: there is no container runtime."""
+    config = directory / "kubeadm.yaml"
+    with config.open("a") as file:
+        file.write(_INIT.format(directory))
+    command = [Path(program()).with_name("kubeadm"), "init", "phase", "preflight", "-v=1"]
+    done = subprocess.run(
+        [*command, f"--config={config}"], capture_output=True, text=True, check=False, env={}
+    )
+    return done.stdout + done.stderr

@@ -19,7 +19,6 @@ FEW_EXAMPLES = (
 """Without the last, today's Hypothesis refuses to run python-etcd3's property tests."""
 EXPLAINED = {
     "test_hash": "Hash is not implemented",
-    "test_snapshot": "Snapshot is not implemented",
     "test_create_alarm_all_members": "clients cannot raise alarms",
     "test_create_alarm_specific_member": "the same",
     "test_disarm_alarm": "the same",

@@ -1,11 +1,12 @@
 """A real etcd's data moves to raftd and back, and is the same at each stop."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
-from raftd.etcd.messages import pb
-from raftd.offline.etcd import snapshot
+from raftd.etcd import snapshot_file
+from raftd.state_machine.kv.queries import Item
 from tests.clients import moving
 from tests.clients.programs import SUITES, real_etcd
 from tests.etcd.clients import Grpc, b64, revision_of, url_of, with_ports
@@ -100,7 +101,8 @@ def test_users_are_named_and_a_kept_lease_expires(tmp_path):
     with with_ports(Cluster(1)) as cluster:
         printed = moving.restore(cluster, tmp_path / "etcd.db", "--keep-leases")
         assert "2 keys and 1 lease" in printed
-        assert "roles were left out: root." in printed
+        assert "  root  all (password)\n" in printed
+        assert "set plaintext_needs_login = true" in printed
         with Grpc(url_of(cluster.start()["node1"])) as client:
             wait_until(lambda: "kvs" not in client.call("Range", key=b"leader"), "the lease ends")
             assert [each["key"] for each in client.call("Range", **ALL)["kvs"]] == [b64(b"plain")]
@@ -109,8 +111,8 @@ def test_users_are_named_and_a_kept_lease_expires(tmp_path):
 def test_a_bumped_revision_counts_in_both_directions(tmp_path):
     """etcdutl adds to the revision of the last change, and leaves an empty change there."""
     with (tmp_path / "exported.db").open("w+b") as file:
-        only = pb.KeyValue(key=b"a", create_revision=2, mod_revision=2, version=1)
-        snapshot.write(file, 5000, [only], [])
+        only = [Item(b"a", b"", 2, 2, 1)]
+        snapshot_file.write(file, SimpleNamespace(revision=5000, items=only.copy, leases=list))
     moving.restore_etcd(file.name, tmp_path / "etcd", "--bump-revision=100", "--mark-compacted")
     with real_etcd(tmp_path / "etcd") as url:
         moving.etcdctl(url, "snapshot", "save", tmp_path / "etcd.db")

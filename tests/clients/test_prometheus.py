@@ -8,7 +8,8 @@ from urllib.parse import urlencode
 import pytest
 
 from raftd.api.metrics.families import HELP
-from tests.clients.programs import running, unpacked
+from tests.clients.programs import running
+from tests.clients.unpacking import unpacked
 from tests.etcd.test_daemon import raftctl
 from tests.metrics.reading import get
 from tests.system.cluster import CALM, Cluster, free_port

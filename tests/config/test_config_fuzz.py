@@ -52,6 +52,7 @@ def toml(value: Any) -> str:
             return repr(value)
 
 
+@pytest.mark.long
 @given(st.dictionaries(KEYS, VALUES, max_size=8), st.booleans())
 @examples(
     deadline=None, max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture]

@@ -8,7 +8,6 @@ import subprocess
 import time
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from raftd.config.credentials import CredentialsError, TlsFiles, load
@@ -73,13 +72,16 @@ def test_an_expired_certificate_gives_a_warning(place: Path) -> None:
     assert warning.startswith(f"{place}/node1.pem: certificate has expired: renew it")
 
 
-def test_a_certificate_that_expires_soon_gives_a_warning(place: Path) -> None:
+def test_a_certificate_that_expires_soon_gives_a_warning(place: Path, monkeypatch) -> None:
     own = load(files(place, "node1"), "node1")
     assert own.warning is None
-    soon = msgspec.structs.replace(own, expires=time.time() + 12.2 * 86_400)
-    assert soon.warning == f"{place}/node1.pem expires in 12 days: renew it, then `raftctl reload`"
-    ended = msgspec.structs.replace(own, expires=time.time() - 1)
-    assert "certificate has expired" in (ended.warning or "")
+    end = time.time() + 3650 * 86_400
+    monkeypatch.setattr(time, "time", lambda: end - 12.2 * 86_400)
+    assert own.warning == (
+        f"{place}/node1.pem: certificate expires in 12 days: renew it, then `raftctl reload`"
+    )
+    monkeypatch.setattr(time, "time", lambda: end + 1)
+    assert "certificate has expired" in (own.warning or "")
 
 
 def test_a_certificate_from_another_authority_is_refused(place: Path) -> None:

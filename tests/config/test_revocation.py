@@ -73,9 +73,7 @@ def test_a_list_that_expires_is_refused(place: Path) -> None:
     revoke(place, "node3")
     text = (place / "crl.pem").read_text()
     (place / "crl.pem").unlink()
-    assert refusal(place, text).startswith(
-        "the list expires, and then nodes would refuse everybody"
-    )
+    assert refusal(place, text).startswith("the list expires, and would have to be sent again")
 
 
 def test_a_list_that_revokes_this_node_is_refused(place: Path) -> None:

@@ -31,8 +31,7 @@ def test_a_list_names_certificates_by_issuer_and_serial_number(made):
     assert revoked.contains(a)
     assert not revoked.contains(b)
     assert not revoked.contains(x509.Certificate(a.serial, b"another", a.subject, a.key))
-    assert not revoked.has_expired(time.time() + 7299 * 86_400)
-    assert revoked.has_expired(time.time() + 7301 * 86_400)
+    assert 7299 < (revoked.end - time.time()) / 86_400 < 7301
 
 
 def test_damaged_bytes_give_a_value_or_a_value_error(made):

@@ -136,7 +136,7 @@ def test_an_unreadable_configuration_ends_with_status_78(
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
 
     monkeypatch.setattr(os, "access", lambda *_, **__: False)
-    monkeypatch.setattr(Path, "open", not_yours)
+    monkeypatch.setattr("raftd.toml_file.open", not_yours, raising=False)
     result = CliRunner().invoke(cli, [*command, str(file)])
     assert (result.exit_code, result.stderr) == (
         78,

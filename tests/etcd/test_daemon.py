@@ -36,6 +36,7 @@ def is_served(client):
         return False
 
 
+@pytest.mark.long
 def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory):
     authority = Authority(tmp_path)
     app, old = authority.issue("app"), authority.issue("old")

@@ -143,6 +143,7 @@ async def test_a_stream_of_json_may_be_cut_anywhere(autojump_clock, port):
         assert [json.loads(line)["result"]["ID"] for line in lines] == ["1", "2", "3"]
 
 
+@pytest.mark.long
 async def test_no_request_causes_an_unexpected_failure(autojump_clock, port):
     """The fixtures look for logged errors, and for memory that was not given back."""
     dice, calls = random.Random(1), []

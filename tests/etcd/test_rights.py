@@ -129,6 +129,7 @@ def test_changes_reach_open_connections(desk):
     assert has_ended(stays)
 
 
+@pytest.mark.long
 def test_own_ca_beside_listed_certificates(desk, tmp_path):
     (tmp_path / "other").mkdir()
     own, other = Authority(tmp_path), Authority(tmp_path / "other")

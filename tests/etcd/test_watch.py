@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 import trio
 
 from raftd.etcd.json_form import from_json
@@ -78,6 +79,7 @@ async def test_a_watch_that_catches_up_gets_revisions_together(autojump_clock, p
     assert from_json(type(response), json.loads(line)["result"]) == response
 
 
+@pytest.mark.long
 async def test_a_large_revision_comes_in_fragments_if_wanted(autojump_clock, port):
     for key in "abcd":
         await port.host.put(key, "x" * 600_000)

@@ -1,7 +1,9 @@
 """HTTP/2, with the library h2 as the client."""
 
 import random
+import socket
 
+import trio.testing
 from h2.errors import ErrorCodes
 from hyperframe.frame import ContinuationFrame, HeadersFrame, PingFrame, RstStreamFrame
 
@@ -148,3 +150,24 @@ async def test_damaged_frames_do_no_harm(scheduler):
             answer = await wire.ask(data[:cut]) + await wire.ask(data[cut:])
             outcomes.add((b"hello" in answer, wire.is_closed))
     assert len(outcomes) == 4
+
+
+async def test_requests_in_small_records_begin_together_but_not_too_many(scheduler):
+    """A read returns one record, as with TLS."""
+    begun, turns = [], []
+
+    def end_turn():
+        turns.append(len(begun) - sum(turns))
+
+    def handle(exchange):
+        begun.append(exchange)
+        scheduler.soon(end_turn)
+
+    async with Server(scheduler, handle, in_flight=200) as server:
+        client = Streams(server.connect(kind=socket.SOCK_SEQPACKET))
+        await client.settle()
+        for _ in range(150):
+            client.h2.end_stream(client.request("/", end=False))
+            client.wire.socket.send(client.h2.data_to_send())
+        await trio.testing.wait_all_tasks_blocked()
+        assert turns == [128, 22]

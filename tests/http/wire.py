@@ -74,8 +74,8 @@ class Server:
             exchange.on_input = echo
             echo()
 
-    def connect(self, host="192.0.2.1"):
-        ours, theirs = socket.socketpair()
+    def connect(self, host="192.0.2.1", kind=socket.SOCK_STREAM):
+        ours, theirs = socket.socketpair(type=kind)
         ours.setblocking(False)
         self._sockets.append(ours)
         self.listener.add(theirs, Client(host, "192.0.2.9", False))

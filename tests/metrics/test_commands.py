@@ -20,6 +20,7 @@ from tests.system.waiting import wait_until
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.long
 def test_the_command_prints_what_the_port_serves(tmp_path):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "raftd.prom"
     with Cluster(1, metrics={"listen": address}) as cluster:

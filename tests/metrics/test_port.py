@@ -6,13 +6,14 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from raftctl.elect import candidates as states
 from raftd.api.access import DAEMON
 from raftd.api.metrics.families import HELP
 from raftd.config.metrics import CHECKS, Metrics
 from raftd.config.settings import Wrong
 from raftd.metrics.port import Port
 from raftd.state_machine.kv.locks import key_of
+from raftd.workloads import services as states
+from raftd.workloads.keys import UNITS
 from tests.api.conftest import free_mib  # noqa: F401
 from tests.etcd.virtual import served
 from tests.http.wire import Server
@@ -62,10 +63,13 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
         await etcd.begin("Watch", {"create_request": {"key": b"secret"}})
         lease = (await api.leases.grant(600_000, **ROOT)).id
         for unit, state in {"a": states.RUNS, "b": states.HELD, "c": states.HELD_STOPPED}.items():
-            key = key_of(f"{states.UNITS}{unit}".encode(), lease)
+            key = key_of(f"{UNITS}{unit}".encode(), lease)
             await api.store.put(key, state.encode(), lease, **ROOT)
         for job in ('a"\\b', "\x1b[2J\n"):
-            await etcd.host.put(f"raftd/jobs/{job}", '{"every_ms": 60000, "result": "secret"}')
+            await etcd.host.put(
+                f"raftd/jobs/{job}",
+                '{"run": "a", "every_ms": 60000, "started_ms": 1, "result": "secret"}',
+            )
         _, text = await scraper.get("/metrics?x=1")
     assert re.findall(r"# TYPE raftd_(\w+)", text) == [*HELP]
     assert "secret" not in text

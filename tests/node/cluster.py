@@ -26,6 +26,8 @@ from raftd.transport.transport import Unreachable
 from tests.scheduler.virtual import Killed, VirtualScheduler
 
 LATENCY = 0.001
+HEARTBEAT_S = 0.3
+"""Three times the default. Most of the CPU time of a test goes into heartbeats."""
 MAX_MESSAGE_BYTES = (1 << 20) + (64 << 10)
 NOON = 1_763_900_000.0
 """Of the wall clocks, when trio's says 0."""
@@ -100,6 +102,9 @@ class Port:
     def trouble_with(self, name: str) -> str | None:
         del name
         return None
+
+    def caller(self) -> str:
+        return "192.0.2.4"
 
     def refuse_revoked(self, revoked: str) -> None:
         self._network.revoked[self._name] = revoked
@@ -358,7 +363,7 @@ class Cluster:
                     if host.node.applied_index <= 2:  # entry 2 raises the feature level
                         await trio.sleep(10 * LATENCY)
                     return host
-            await trio.sleep(0.01)
+            await trio.sleep(0.01 if self.leaders() else 0.05)
 
     async def followers(self) -> list[Host]:
         leader = await self.leader()
@@ -384,7 +389,7 @@ async def running(
     """`started`: who starts at once, if not all."""
     names = [f"n{number}" for number in range(1, count + 1)]
     settings = NodeSettings(
-        raft or Settings(),
+        raft or Settings(heartbeat_interval=HEARTBEAT_S),
         entry_bytes,
         snapshot_log_bytes,
         log_tail_bytes,
@@ -401,6 +406,7 @@ async def running(
 
 async def until(condition: Callable[[], bool]) -> None:
     """Wait, in virtual time, for a condition that must come true."""
+    began = trio.current_time()
     with trio.fail_after(120):
         while not condition():  # noqa: ASYNC110 - anything may make it true
-            await trio.sleep(0.01)
+            await trio.sleep(0.01 if trio.current_time() < began + 0.3 else 0.05)

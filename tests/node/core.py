@@ -8,6 +8,7 @@ from typing import Any
 import trio
 from trio.lowlevel import ParkingLot
 
+from raftd.node.clock import Clock
 from raftd.node.core import Core, NodeSettings
 from raftd.node.health import Health
 from raftd.raft.state import Settings
@@ -16,7 +17,7 @@ from raftd.scheduler.scheduler import Scheduler
 
 def core(scheduler: Scheduler, *, state: Any = None, disk: Any = None, machine: Any = None) -> Core:
     raft: Any = SimpleNamespace(
-        state=state, changed=lambda: None, set_may_lead=lambda may_lead: None
+        state=state, changed=lambda: None, set_may_lead=bool, set_reluctant=bool, reached_level=bool
     )
     disk = disk or SimpleNamespace()
     disk.standing = SimpleNamespace(drained=False)
@@ -30,6 +31,7 @@ def core(scheduler: Scheduler, *, state: Any = None, disk: Any = None, machine: 
         NodeSettings(Settings()),
         Health(raft, disk, 1, 1.0),
         lambda: 0.0,
+        Clock(lambda: 0.0),
         ParkingLot(),
         ParkingLot(),
     )

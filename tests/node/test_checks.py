@@ -22,10 +22,15 @@ from raftd.state_machine import features
 from raftd.state_machine.state_hash import Context, context_of
 from raftd.storage.directory import NodeDocument
 from raftd.wire.client_messages import FetchRequest, FetchResponse
-from tests.node.cluster import Cluster, Host, running, until
+from tests.node.cluster import HEARTBEAT_S, Cluster, Host, running, until
 from tests.node.test_snapshots import grow
 
-SMALL = Settings(tail_bytes=4000, max_append_bytes=20_000, snapshot_chunk_bytes=4096)
+SMALL = Settings(
+    heartbeat_interval=HEARTBEAT_S,
+    tail_bytes=4000,
+    max_append_bytes=20_000,
+    snapshot_chunk_bytes=4096,
+)
 
 
 def context(host: Host) -> Context:
@@ -90,6 +95,7 @@ async def test_a_new_cluster_has_all_features_when_its_last_member_answers(
         assert {context(host).level for host in cluster.hosts.values()} == {features.SUPPORTED}
 
 
+@pytest.mark.long
 async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with three(tmp_path) as (_, leader, *_others):
         before = leader.node.core.state.log.last_index
@@ -97,6 +103,7 @@ async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_p
         assert leader.node.core.state.log.last_index == before
 
 
+@pytest.mark.long
 async def test_a_hash_goes_on_after_a_restart(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with three(tmp_path) as (cluster, leader, *_):
         before = context(leader).hash
@@ -135,6 +142,7 @@ async def test_a_node_with_another_state_stops_serving(
         await until(lambda: cluster[bad.name].node.core.health.wrong_state is not None)
 
 
+@pytest.mark.long
 async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 91"""
     async with three(tmp_path) as (cluster, leader, bad, _):
@@ -161,6 +169,7 @@ async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: 
         assert await cluster[bad.name].get("k3") == "newer"
 
 
+@pytest.mark.long
 async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -183,6 +192,7 @@ async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
         assert await bad.get("k3", timeout=30) == "v"
 
 
+@pytest.mark.long
 async def test_an_own_snapshot_that_stays_is_not_taken_for_the_leaders(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -234,6 +244,7 @@ async def test_no_piece_behind_the_end(autojump_clock: MockClock, tmp_path: Path
         assert len(rest.data) == 3
 
 
+@pytest.mark.long
 async def test_a_leader_with_another_state_gives_up(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -253,6 +264,7 @@ async def test_a_leader_with_another_state_gives_up(
         await checked(cluster)
 
 
+@pytest.mark.long
 async def test_two_of_two_differ_and_nobody_is_stopped(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -272,6 +284,7 @@ async def test_two_of_two_differ_and_nobody_is_stopped(
         assert caplog.text.count("no majority agrees") == 1
 
 
+@pytest.mark.long
 async def test_a_feature_waits_for_the_last_old_member(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -298,7 +311,7 @@ async def test_a_feature_waits_for_the_last_old_member(
         await cluster.start("n1")
         await checked(cluster)
         for host in cluster.hosts.values():
-            assert host.disk._document.format == 3
+            assert host.disk._document.format == 4
 
 
 async def test_the_directory_says_so_before_the_entry_is_there(
@@ -322,9 +335,10 @@ async def test_the_directory_says_so_before_the_entry_is_there(
         await checked(cluster)
         assert seen
         assert seen[0] == 2, "the previous release can open it until the entry is applied"
-        assert leader.disk.document.format == 3
+        assert leader.disk.document.format == 4
 
 
+@pytest.mark.long
 async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -341,7 +355,7 @@ async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
         await cluster.start(late)
         await checked(cluster)
         assert context(cluster[late]).hash == context(leader).hash
-        assert cluster[late].disk._document.format == 3
+        assert cluster[late].disk._document.format == 4
 
 
 async def tables_compared(cluster: Cluster) -> int:
@@ -355,6 +369,7 @@ async def tables_compared(cluster: Cluster) -> int:
     return found().pop()
 
 
+@pytest.mark.long
 async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -377,6 +392,7 @@ async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
         assert await cluster[bad.name].get("k3") == "v"
 
 
+@pytest.mark.long
 async def test_a_node_that_was_away_is_told_when_it_is_back(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

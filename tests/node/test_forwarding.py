@@ -15,6 +15,7 @@ from raftd.errors import NoQuorum, OutcomeUnknown
 from raftd.node.requests import writes
 from raftd.raft.log import EntryType
 from raftd.raft.messages import AppendEntriesRequest
+from raftd.raft.overlap import MAX_ROUNDS
 from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import Changed, Compare, Decided, Put, Txn
 from raftd.state_machine.state_machine import Command, encode_command
@@ -98,6 +99,7 @@ async def test_a_write_is_done_once_although_its_leader_vanishes_before_the_answ
         follower, other = await cluster.followers()
 
         async def vanish() -> None:
+            await leader.node.applier.when_applied(3)
             cluster.network.isolate(leader.name, cluster.names)
             await trio.sleep_forever()
 
@@ -194,8 +196,12 @@ async def test_the_leader_appends_a_batch_once(autojump_clock: MockClock, tmp_pa
         assert len(answer.results) == 2
         assert await ask(cluster, first) == answer
         assert isinstance(await ask(cluster, second), ForwardResponse)
-        assert await ask(cluster, first) is None
+        assert await ask(cluster, first) == answer
         assert count_commands(await cluster.leader()) == 4
+        for number in range(3, 2 + MAX_ROUNDS):
+            await ask(cluster, ForwardRequest(term, RUN, number, (put(b"c%d" % number),)))
+        assert await ask(cluster, first) is None
+        assert count_commands(await cluster.leader()) == 3 + MAX_ROUNDS
         restarted = msgspec.structs.replace(first, run=RUN + 1)
         assert isinstance(await ask(cluster, restarted), ForwardResponse)
 

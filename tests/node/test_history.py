@@ -12,10 +12,15 @@ from trio.testing import MockClock
 from raftd.errors import NoSuchState, Refused
 from raftd.raft.progress import Mode
 from raftd.raft.state import Settings
-from tests.node.cluster import Host, running, until
+from tests.node.cluster import HEARTBEAT_S, Host, running, until
 from tests.node.test_snapshots import grow
 
-SMALL = Settings(tail_bytes=4000, max_append_bytes=2000, snapshot_chunk_bytes=4096)
+SMALL = Settings(
+    heartbeat_interval=HEARTBEAT_S,
+    tail_bytes=4000,
+    max_append_bytes=2000,
+    snapshot_chunk_bytes=4096,
+)
 
 
 async def bytes_of(host: Host, at: int | None) -> tuple[int, bytes]:
@@ -110,6 +115,7 @@ async def test_no_state_before_the_snapshot_once_the_log_is_shorter(
         assert len(items(tmp_path, (await bytes_of(leader, end + 1))[1])) == end - 1
 
 
+@pytest.mark.long
 async def test_a_tail_stays_for_followers_that_are_a_little_behind(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -140,6 +146,7 @@ async def test_nothing_applied_nothing_taken(autojump_clock: MockClock, tmp_path
             await cluster["n1"].node.take_snapshot()
 
 
+@pytest.mark.long
 async def test_a_dead_follower_does_not_let_the_log_grow(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -82,11 +82,18 @@ def test_a_lease_is_ended_once_and_is_not_alive_meanwhile() -> None:
 
 def test_the_age_of_a_long_lease_goes_on_in_the_next_term() -> None:
     times = counting(SHORT, LONG)
-    assert not times.ages(159.0)
+    assert not times.ages(100.5)
     assert times.ages(160.0) == [(LONG, 460_000)]
     assert not times.ages(161.0)
     times.renew([2], 165.0)
     assert times.ages(220.0) == [(LONG, 55_000)]
+
+
+def test_ages_are_written_often_early_in_a_term_and_later_once_a_minute() -> None:
+    times = counting(LONG)
+    written = [second for second in range(1, 1000) if times.ages(100.0 + second)]
+    assert written[:8] == [1, 2, 3, 4, 5, 7, 9, 12]
+    assert written[-1] - written[-2] == 60
 
 
 def test_a_long_lease_that_is_kept_alive_before_the_first_look_is_new() -> None:

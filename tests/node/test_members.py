@@ -383,13 +383,14 @@ async def test_the_last_one_is_not_drained(autojump_clock: MockClock, tmp_path: 
         leader = await cluster.leader()
         for host in await cluster.followers():
             await host.node.drain(None, drained=True, force=False, timeout=5)
-        with pytest.raises(Refused, match="there would be no leader"):
+        with pytest.raises(Refused, match="no other voter can lead now"):
             await leader.node.drain(None, drained=True, force=False, timeout=5)
         with pytest.raises(NoSuchMember):
             await leader.node.drain("n9", drained=True, force=False, timeout=5)
         assert leader.role is Role.LEADER
 
 
+@pytest.mark.long
 async def test_a_higher_priority_takes_over(autojump_clock: MockClock, tmp_path: Path) -> None:
     """Not at once: it has to have been up for a while. And one of priority 0 never leads."""
     async with running(tmp_path, priorities={"n1": 0, "n2": 1, "n3": 5}) as cluster:

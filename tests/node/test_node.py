@@ -296,10 +296,10 @@ async def test_answers_that_come_behind_the_end_are_not_heard(
         assert follower.node.peers.strangers == 0
 
 
-async def test_a_cluster_in_which_nobody_may_lead_says_so(
+async def test_a_cluster_in_which_nobody_wants_to_lead_serves(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1, priorities={"n1": 0}) as cluster:
         await trio.sleep(10)
         status = await cluster["n1"].node.status(timeout=1)
-        assert status.reason == "no leader: all voters that answer have priority 0 or are drained"
+        assert (status.leader, status.writable) == ("n1", True)

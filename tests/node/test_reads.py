@@ -92,7 +92,7 @@ async def test_a_leader_that_nobody_follows_any_more_gives_no_read_index(
         assert isinstance(answer, ReadIndexResponse)
         assert answer.index is None
         with pytest.raises(NoQuorum):
-            await followers[0].get("a", timeout=0.02)
+            await leader.get("a", timeout=0.02)
 
 
 async def test_only_so_much_is_read_in_the_event_loop(

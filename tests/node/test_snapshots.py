@@ -14,9 +14,14 @@ from trio.testing import MockClock
 from raftd.raft.configuration import Configuration
 from raftd.raft.messages import InstallSnapshotRequest
 from raftd.raft.state import Settings
-from tests.node.cluster import Cluster, Held, Host, running, until
+from tests.node.cluster import HEARTBEAT_S, Cluster, Held, Host, running, until
 
-SMALL = Settings(tail_bytes=4000, max_append_bytes=2000, snapshot_chunk_bytes=4096)
+SMALL = Settings(
+    heartbeat_interval=HEARTBEAT_S,
+    tail_bytes=4000,
+    max_append_bytes=2000,
+    snapshot_chunk_bytes=4096,
+)
 without_n3 = partial(
     running, raft=SMALL, segment_bytes=8192, snapshot_log_bytes=32_768, started=("n1", "n2")
 )
@@ -33,6 +38,7 @@ async def caught_up(cluster: Cluster, leader: Host, name: str) -> None:
     await until(lambda: cluster[name].node.applier.applied_index >= last)
 
 
+@pytest.mark.long
 async def test_the_log_stays_bounded(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 59"""
     async with running(
@@ -78,6 +84,7 @@ async def test_a_follower_behind_the_log_gets_the_snapshot(
         assert await cluster[late].get("k7", timeout=30) == "v" * 500
 
 
+@pytest.mark.long
 async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -108,6 +115,7 @@ async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
         assert await cluster[late].get("k7", timeout=30) == "v" * 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bad", ["garbage", "nothing", "another state"])
 async def test_a_snapshot_that_is_no_state_is_asked_for_again(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture, bad: str
@@ -182,6 +190,7 @@ async def left_behind(cluster: Cluster, name: str) -> Host:
     return leader
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("asked", [True, False], ids=["asked for", "as the log grows"])
 async def test_a_snapshot_taken_here_is_overtaken_by_the_leaders(
     autojump_clock: MockClock, tmp_path: Path, asked: bool

@@ -6,7 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from raftd.offline import stopped
 from tests.offline.node import fill
+
+
+@pytest.fixture(autouse=True)
+def _small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each new log begins with a segment full of zeros."""
+    monkeypatch.setattr(stopped, "_SEGMENT_BYTES", 1 << 20)
 
 
 @pytest.fixture

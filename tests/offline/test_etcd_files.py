@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftd.etcd.bbolt import write
 from raftd.etcd.messages import pb
 from raftd.offline.etcd import bbolt
 from raftd.offline.etcd.importing import EtcdSource
@@ -23,7 +24,7 @@ PAGE = 512
 
 def database(buckets):
     file = io.BytesIO()
-    bbolt.write(file, buckets, PAGE)
+    write(file, buckets, PAGE)
     return bytearray(file.getvalue())
 
 
@@ -70,6 +71,7 @@ def test_a_branch_that_leads_to_itself_is_refused():
         list(bbolt.Reader(io.BytesIO(data), len(data)).pairs(b"key"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seeds", [range(300), pytest.param(range(300, 2000), marks=pytest.mark.long)]
 )

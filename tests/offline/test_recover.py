@@ -106,6 +106,7 @@ def test_no_lease_of_the_old_cluster_is_left(directory: Path, tmp_path: Path) ->
     disk.close()
 
 
+@pytest.mark.long
 def test_two_recoveries_in_one_second_keep_both_old_directories(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -162,6 +163,7 @@ def test_an_interrupted_recovery_is_finished(directory: Path, moved: str) -> Non
     )
 
 
+@pytest.mark.long
 def test_an_interrupted_recovery_begins_again_while_the_old_data_are_in_place(
     directory: Path,
 ) -> None:

@@ -79,6 +79,7 @@ def file(directory: Path, tmp_path: Path) -> Path:
     return tmp_path / "backup"
 
 
+@pytest.mark.long
 def test_all_hosts_make_the_same_cluster(file: Path, tmp_path: Path) -> None:
     before = time.time_ns() // 100_000
     command = next_command(restore(file, "--config", configuration(tmp_path, "n1")))
@@ -136,6 +137,7 @@ def test_hosts_that_both_choose_an_index_make_different_clusters(
     assert str(cluster_id.first_index(ids[1])) in difference
 
 
+@pytest.mark.long
 def test_another_backup_or_label_makes_another_cluster(
     file: Path, directory: Path, tmp_path: Path
 ) -> None:
@@ -226,6 +228,7 @@ def test_after_a_damaged_backup_another_can_be_restored(file: Path, tmp_path: Pa
     node.cluster_id(tmp_path / "new" / "n1")
 
 
+@pytest.mark.long
 def test_hosts_whose_configurations_differ(etc: Path, tmp_path: Path) -> None:
     """node3 joined later, and only its own configuration contains it."""
     file, data = save(tmp_path, NEW), tmp_path / "data"
@@ -258,6 +261,7 @@ def test_hosts_whose_configurations_differ(etc: Path, tmp_path: Path) -> None:
     assert len({node.cluster_id(data / name) for name in NEW}) == 1
 
 
+@pytest.mark.long
 def test_raftctl_runs_raftd(etc: Path, tmp_path: Path) -> None:
     raftctl = Path(sys.executable).with_name("raftctl")
     if not raftctl.exists():

@@ -32,6 +32,7 @@ def make(files: SimulatedFiles, state: bytes = STATE, *, replace: bool = False) 
 
 
 @pytest.mark.parametrize("replace", [False, True])
+@pytest.mark.long
 def test_power_cuts(replace: bool) -> None:
     files, dice = SimulatedFiles(seed=1), random.Random(1)
     if replace:

@@ -78,7 +78,7 @@ def set_up(hosts, setup):
             host.write("/etc/keepalived/keepalived.conf", KEEPALIVED % priority)
             host.sh("systemctl restart keepalived")
         return
-    hosts.form_cluster("--trust-network")
+    hosts.form_cluster("--tokens")
     unit = "nginx" if setup == "service" else UNIT
     for node, host in hosts.items():
         host.sh("mkdir -p /etc/raftd/units /etc/systemd/system/nginx.service.d")
@@ -136,7 +136,6 @@ def lead(hosts, node):
 
 
 def power_cut(hosts, probe, node):
-    hosts.cut(node)  # otherwise the kernel would close its connections in good order
     began = time.monotonic()
     hosts.power_off(node)
     probe.answer_after(began + 0.5)

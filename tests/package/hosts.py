@@ -5,19 +5,22 @@ hosts["node1"] is the `Machine` of node1.
 
 from __future__ import annotations
 
+import ctypes
 import json
 import os
+import re
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
 from tests.package.machine import DEADLINE_S, Failed, Machine
 
 ADDRESSES = {"node1": "192.0.2.1", "node2": "192.0.2.2", "node3": "192.0.2.3"}
+CLIENT = "192.0.2.100"
 _INTERFACE = """
 [Match]
 Name=host0
@@ -25,10 +28,17 @@ Name=host0
 Address={}/24
 LinkLocalAddressing=no
 """
+_BRIDGE_MAC = "02:00:00:00:01:00"
+"""Otherwise the bridge takes that of a port, and changes it when hosts come and go."""
 
 
 def _ip(*words: str) -> None:
     subprocess.run(["ip", *words], check=True, capture_output=True)
+
+
+def tokens_in(said: str) -> dict[str, str]:
+    """The token for each node, in what `raftd init --tokens` has printed."""
+    return dict(re.findall(r"for (\w+):\s+(raftd1_\S+)", said))
 
 
 class Hosts(Mapping[str, Machine]):
@@ -65,16 +75,21 @@ class Hosts(Mapping[str, Machine]):
         with ExitStack() as stack:
             _ip("netns", "add", network)
             stack.callback(_ip, "netns", "delete", network)
-            _ip("-n", network, "link", "add", "br0", "type", "bridge")
+            _ip("-n", network, "link", "add", "br0", "address", _BRIDGE_MAC, "type", "bridge")
             _ip("-n", network, "link", "set", "br0", "up")
             with ThreadPoolExecutor() as pool:
                 machines = list(pool.map(start, ADDRESSES))
             yield cls(dict(zip(ADDRESSES, machines, strict=True)), network)
 
     def form_cluster(self, security: str) -> None:
-        """Follow what `raftd init` prints. `security` is --trust-network, or --tls if the hosts
-        have certificates."""
+        """Follow what `raftd init` prints. `security` is --tokens, --trust-network, or --tls if
+        the hosts have certificates."""
         members = [f"{node}={address}" for node, address in ADDRESSES.items()]
+        if security == "--tokens":
+            said = self["node1"].out("raftd", "init", security, *members)
+            for node, token in tokens_in(said).items():
+                self[node].run("raftd", "join", text=token)
+            return
 
         def start(node: str) -> None:
             said = self[node].out("raftd", "init", security, *members)
@@ -86,6 +101,15 @@ class Hosts(Mapping[str, Machine]):
         with ThreadPoolExecutor() as pool:
             list(pool.map(start, self))
 
+    def add_client(self) -> None:
+        """Give the bridge the address CLIENT."""
+        _ip("-n", self.network, "address", "replace", f"{CLIENT}/24", "dev", "br0")
+
+    def become_client(self) -> None:
+        """From now on, the calling thread is in the hosts' network, and in no other."""
+        with Path(f"/run/netns/{self.network}").open() as network:
+            assert ctypes.CDLL(None).setns(network.fileno(), 0) == 0
+
     def cut(self, node: str) -> None:
         """Nothing reaches the host, and nothing that it sends arrives. Its interface stays up. The
         host is connected again after `heal`, and when it boots."""
@@ -95,6 +119,9 @@ class Hosts(Mapping[str, Machine]):
         _ip("-n", self.network, "link", "set", f"vb-{node}", "master", "br0")
 
     def power_off(self, node: str) -> None:
+        """It is cut off first, or the kernel would close its connections politely."""
+        with suppress(subprocess.CalledProcessError):  # it is off already
+            self.cut(node)
         self[node].power_off()
 
     def power_on(self, node: str) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -161,6 +162,40 @@ class Machine:
         """Its files, also while it is off."""
         return self._directory / "disk"
 
+    def process_directory(self) -> Path:
+        """The directory in /proc of its process 1. It does not exist while the machine is off."""
+        return Path(f"/proc/{self._process_1()}")
+
+    def has_processes(self, service: str) -> bool:
+        """By the kernel's account. The name of a slice will do, too."""
+        events = self._groups[0] / "payload" / "system.slice" / service / "cgroup.events"
+        with suppress(OSError):
+            return "populated 1" in events.read_text()
+        return False
+
+    def is_off(self) -> bool:
+        return not (self._directory / "on").exists()
+
+    def has_rebooted(self) -> bool:
+        """Since the last boot that was waited for."""
+        return self._process_1() not in {None, self._booted}
+
+    def fill_disk(self) -> None:
+        used = shutil.disk_usage(self._directory).used
+        self._resize_disk(str(used + (32 << 20)))
+        with suppress(OSError), (self._directory / "ballast").open("wb", buffering=0) as ballast:
+            while ballast.write(bytes(1 << 20)):
+                pass
+
+    def free_disk(self) -> None:
+        self._resize_disk("50%")
+        (self._directory / "ballast").unlink()
+
+    def _resize_disk(self, size: str) -> None:
+        remount = ("mount", "-o", f"remount,size={size}", "/run/systemd/nspawn")
+        shell = self._directory.parent.name
+        subprocess.run(["nsenter", "--target", shell, "--mount", "--pid", *remount], check=True)
+
     def power_on(self) -> None:
         """Boot it, and wait until it is up."""
         assert self._unshare.stdin is not None
@@ -170,7 +205,7 @@ class Machine:
 
     def power_off(self) -> None:
         """End all its processes at once. None of them can do anything about it."""
-        while (self._directory / "on").exists():
+        while not self.is_off():
             if (pid := self._process_1()) is not None:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
@@ -227,6 +262,12 @@ class Machine:
         command = ("journalctl", "--no-pager", *(arguments or ("--lines=60",)))
         return self.run(*command, check=False).stdout
 
+    def whole_journal(self) -> str:
+        """Of all boots, also while the machine is off."""
+        enter = ("nsenter", "--target", self._directory.parent.name, "--mount", "--pid")
+        read = ("journalctl", "--directory=/run/systemd/nspawn/disk/var/log/journal")
+        return _run([*enter, *read, "--output=short-precise"], "").stdout
+
     def entries(self, *arguments: str) -> list[dict[str, Any]]:
         """The journal's entries that `arguments` select, with all fields."""
         lines = self.journal("--output=json", *arguments).splitlines()
@@ -234,7 +275,8 @@ class Machine:
 
     def until(self, script: str, seconds: float = DEADLINE_S) -> str:
         """Repeat a shell script in the machine until it succeeds. Returns its output."""
-        end = time.monotonic() + seconds
+        start = time.monotonic()
+        end = start + seconds
         while True:
             done = self.run("sh", "-ec", script, check=False)
             if done.returncode == 0:
@@ -242,7 +284,7 @@ class Machine:
             if time.monotonic() > end:
                 said = f"{done.stdout}{done.stderr}\n{self.journal()}"
                 raise Failed(f"{self.name}: not in {seconds} s: {script}: {said}")
-            time.sleep(0.05)
+            time.sleep(min(0.05 + (time.monotonic() - start) / 10, 0.5))
 
     def in_network(self, *command: str) -> str:
         """Run one of the host's tools in the network of the machine. Returns its output."""

@@ -1,12 +1,9 @@
 """`Probe`: a client of a floating address on `Hosts`, which also sees who has the address."""
 
-import ctypes
 import socket
-import subprocess
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 
 from tests.package.machine import DEADLINE_S, Failed
 
@@ -28,8 +25,7 @@ class Probe:
         self._threads = [threading.Thread(target=each) for each in (self._ask, self._watch)]
 
     def __enter__(self):
-        address = ("address", "replace", "192.0.2.100/24", "dev", "br0")
-        subprocess.run(["ip", "-n", self._hosts.network, *address], check=True)
+        self._hosts.add_client()
         for thread in self._threads:
             thread.start()
         return self
@@ -57,8 +53,7 @@ class Probe:
             time.sleep(PAUSE_S)
 
     def _ask(self):
-        with Path(f"/run/netns/{self._hosts.network}").open() as network:
-            assert ctypes.CDLL(None).setns(network.fileno(), 0) == 0  # only for this thread
+        self._hosts.become_client()
         while not self._is_over.wait(PAUSE_S):
             with suppress(OSError), socket.create_connection((ADDRESS, 80), TIMEOUT_S) as server:
                 server.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
@@ -75,6 +70,6 @@ class Probe:
 
     def _has_address(self, node):
         with suppress(OSError):  # the host is off
-            pid = self._hosts[node]._process_1()
-            return f" {ADDRESS}\n" in Path(f"/proc/{pid}/net/fib_trie").read_text()
+            routes = self._hosts[node].process_directory() / "net/fib_trie"
+            return f" {ADDRESS}\n" in routes.read_text()
         return False

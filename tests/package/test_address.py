@@ -115,3 +115,13 @@ def test_a_host_that_cannot_have_an_address_says_why_and_does_not_try_again(
     assert has(host, "192.0.2.1"), "it only removes what it has added"
     host.run("systemctl", "start", "raftd-address@203.0.113.1-24-eth1")
     assert "203.0.113.1/24" in host.in_network("ip", "address", "show", "eth1")
+
+
+@pytest.mark.long
+def test_the_address_of_a_member_is_not_elected(three_hosts: Hosts) -> None:
+    node1, agent = three_hosts["node1"], "raftd-elect@raftd-address@192.0.2.3-24"
+    assert node1.run("systemctl", "start", agent, check=False).returncode != 0
+    assert "192.0.2.3 is the address of the member node3" in node1.journal("-u", agent)
+    shown = node1.properties(agent, "ExecMainStatus", "ActiveState")
+    assert shown == {"ExecMainStatus": "6", "ActiveState": "failed"}
+    assert not has(node1, "192.0.2.3")

@@ -62,15 +62,9 @@ def everywhere(hosts, script):
 
 
 def has_processes(host, unit):
-    """By the kernel's account, from outside the host. Instances are in a slice of their own."""
-    top = host._groups[0] / "payload" / "system.slice"
-    for group in (f"{unit}.service", "system-{}.slice".format(unit.replace("-", r"\x2d"))):
-        try:
-            if "populated 1" in (top / group / "cgroup.events").read_text():
-                return True
-        except OSError:
-            continue
-    return False
+    """Instances are in a slice of their own."""
+    groups = (f"{unit}.service", "system-{}.slice".format(unit.replace("-", r"\x2d")))
+    return any(map(host.has_processes, groups))
 
 
 @contextmanager

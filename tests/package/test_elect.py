@@ -159,4 +159,4 @@ def test_the_address_that_a_unit_needs_stops_with_it(host: Machine) -> None:
     )
     host.run("systemctl", "start", f"raftd-elect@{address}")
     host.until(f"systemctl is-active {address}")
-    assert f"{address}.service  node1  runs" in host.until("raftctl units")
+    host.until(f"raftctl units | grep -F '{address}.service  node1  runs'")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.package.conftest import MEMBERS, NEXT_VERSION
 from tests.package.machine import Machine
 
@@ -108,7 +106,7 @@ def test_other_python_programs_do_not_see_the_modules_of_the_package(host: Machi
         "mkdir -p /tmp/x && cd /tmp/x && echo 'raise SystemExit(9)' >click.py && raftd --version"
     )
     paths = host.sh("PYTHONPATH=/tmp/x raftctl --version; PYTHONPATH=/tmp/x raftd --version")
-    assert paths == "raftctl 0.2.0\nraftd 0.2.0"
+    assert paths == "raftctl 0.3.0\nraftd 0.3.0"
 
 
 def test_the_package_has_no_tls_library_of_its_own(host: Machine) -> None:
@@ -151,8 +149,6 @@ def test_completion_knows_live_members_and_keys(cluster: Machine) -> None:
 
 
 def test_a_backup_of_the_state_is_saved_and_old_ones_go(host: Machine) -> None:
-    if host.run("raftctl", "snapshot", "save", "--help", check=False).returncode != 0:
-        pytest.skip("this raftctl has no `snapshot save`")
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put kept 1")
     host.sh(

@@ -279,6 +279,9 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
 
 
 def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
+    assert "run `raftd init --tokens`" in host.run("raftctl", "status", check=False).stderr
+    start(host)
+    host.run("systemctl", "stop", NODE)
     stopped = "raftd@node1 is stopped: `systemctl start raftd@node1` starts it"
     assert stopped in host.run("raftctl", "status", check=False).stderr
     host.write("/etc/raftd/node2.toml", "")

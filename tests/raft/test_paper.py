@@ -265,7 +265,7 @@ def test_a_split_vote_is_followed_by_another_election() -> None:
     network.sleep(2)
     network.tick("n1")
     network.tick("n2")
-    network.deliver_all(only=is_pre_vote)
+    network.deliver_all(only=lambda p: is_pre_vote(p) and {p.sender, p.to} != {"n1", "n2"})
     votes = {("n1", "n3"), ("n2", "n4")}
     network.deliver_all(only=lambda p: (p.sender, p.to) in votes or (p.to, p.sender) in votes)
     network.deliver_all()

@@ -1,114 +1,190 @@
-"""`World`: hosts that elect one of them to run a unit, in virtual time.
+"""`World`: hosts that elect one of them to run a unit, with three real nodes, in virtual time.
 
-Each process of `raftctl elect` has a thread, but only one thread runs at a time. If it waits, the
-next one goes on, and if all wait, the time jumps to the next event. So each run is the same. It
-fails as soon as the unit runs on two hosts.
+The nodes share one event loop. Each process of `raftctl elect` has a thread, but only one thread
+runs at a time. If it waits, the next one goes on, and if all wait, the time jumps to the next
+event. A run fails as soon as the unit runs on two hosts.
 """
 
 from __future__ import annotations
 
+import heapq
+import itertools
 import threading
 from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
 
 from raftctl.elect.agent import Agent
 from raftctl.elect.election import Election
+from raftctl.elect.queue import Queue
 from raftctl.elect.settings import Settings
-from tests.raftctl.elections_host import ADDRESS, FakeFiles, FakeHost
-from tests.raftctl.elections_store import FakeQueue, Lease, Store
+from raftd.client import deadline, leases, locks
+from raftd.workloads.keys import DRAINED
+from tests.raftctl.elections_host import ADDRESS, FakeFiles, FakeHost, Watchdog
+from tests.raftctl.elections_nodes import NODES, Nodes, Sockets
 
 UNIT = "app.service"
+BOOTED = 1000.0
 
 
 class Killed(BaseException):
     """Ends the thread of a process that was killed."""
 
 
-class Process:
-    def __init__(self, world: World, main: Callable[[], None]) -> None:
-        self.wakes_at = 0.0
-        self.is_ready: Callable[[], bool] = lambda: False
-        self.is_killed = self.has_ended = False
-        self.error: BaseException | None = None
-        self._turn = threading.Semaphore(0)
-        self._world = world
-        self._thread = threading.Thread(target=self._run, args=(main,), daemon=True)
-        self._thread.start()
+class Thread:
+    """Runs `main` only during `go_on`, each time until it calls `pause`."""
+
+    def __init__(self, main: Callable[[], None]) -> None:
+        self.has_ended = False
+        self._error: BaseException | None = None
+        self._goes, self._pauses = threading.Lock(), threading.Lock()
+        self._goes.acquire()
+        self._pauses.acquire()
+        threading.Thread(target=self._run, args=(main,), daemon=True).start()
 
     def _run(self, main: Callable[[], None]) -> None:
-        self._turn.acquire()
+        self._goes.acquire()
         try:
             main()
         except Killed:
             pass
         except BaseException as error:
-            self.error = error
+            self._error = error
         self.has_ended = True
-        self._world.turn.release()
+        self._pauses.release()
 
     def go_on(self) -> None:
-        """Run it until it waits again."""
-        self._turn.release()
-        self._world.turn.acquire()
-        if self.error is not None:
-            raise self.error
+        self._goes.release()
+        self._pauses.acquire()
+        if self._error is not None:
+            raise self._error
 
-    def sleep(self, seconds: float, is_ready: Callable[[], bool] = lambda: False) -> None:
-        self.wakes_at, self.is_ready = self._world.now + seconds + 1e-9, is_ready
-        self._world.turn.release()
-        self._turn.acquire()
-        if self.is_killed:
+    def pause(self) -> None:
+        self._pauses.release()
+        self._goes.acquire()
+
+
+class Process(Thread):
+    def __init__(self, world: World, main: Callable[[], None]) -> None:
+        super().__init__(lambda: None if self._is_killed else main())
+        self.wakes_at = 0.0
+        self.is_ready: Callable[[], bool] = bool
+        self._is_killed = False
+        self._world = world
+        world.processes = [*(each for each in world.processes if not each.has_ended), self]
+
+    def sleep(self, seconds: float, is_ready: Callable[[], bool] = bool) -> None:
+        if not self._is_killed:
+            self.wakes_at, self.is_ready = self._world.now + seconds + 1e-9, is_ready
+            self.pause()
+        if self._is_killed:
             raise Killed
+
+    def kill(self) -> None:
+        if not self.has_ended:
+            self._is_killed = True
+            self.go_on()
+
+
+@pytest.fixture
+def make_world(tmp_path, monkeypatch):
+    worlds = []
+
+    def make_world(*names, election_s=2.5):
+        worlds.append(world := World(tmp_path, names, election_s))
+        clock = SimpleNamespace(monotonic=lambda: world.now)
+        for module in (deadline, leases, locks):
+            monkeypatch.setattr(module, "time", clock)
+        monkeypatch.setattr(leases, "boot_time", clock.monotonic)
+        return world
+
+    yield make_world
+    for each in worlds:
+        each.close()
 
 
 class World:
-    """The cluster, and the clock."""
+    """The machines, their nodes, and the clock. `election_s` is the longest election timeout."""
 
-    def __init__(self, *names: str) -> None:
-        self.now = 1000.0
-        self.turn = threading.Semaphore(0)
-        self.store = Store(self)
+    def __init__(self, directory, names, election_s) -> None:
         self.most = 1
         """On so many hosts the unit may run."""
         self.can_write = True
-        self.drained: set[str] = set()
+        self.processes: list[Process] = []
         self.machines = {name: Machine(self, name) for name in names}
+        self.nodes = Nodes(directory, election_s, lambda: self.now, self._wake_up)
+        self._clock = trio.testing.MockClock(autojump_threshold=0)
         self._events: list[tuple[float, int, Callable[[], None]]] = []
-        self._number = 0
+        self._numbers = itertools.count()
+        self._nap = trio.CancelScope()
+        self._job = self._result = self._error = None
+        self._loop = Thread(lambda: trio.run(self._serve, clock=self._clock))
+        self._loop.go_on()
 
     def __getitem__(self, name: str) -> Machine:
         return self.machines[name]
 
-    def at(self, time: float, do: Callable[[], None]) -> None:
-        self._events.append((time, self.number(), do))
+    @property
+    def now(self) -> float:
+        return BOOTED + self._clock.current_time()
 
-    def number(self) -> int:
-        self._number += 1
-        return self._number
+    def at(self, time: float, do: Callable[[], None]) -> None:
+        heapq.heappush(self._events, (time, next(self._numbers), do))
 
     def run(self, seconds: float) -> None:
         """Let so much time pass."""
-        end = self.now + seconds
+        self.do(partial(trio.sleep, seconds))
+
+    def do(self, job):
+        """Return the result of an async function. Meanwhile the world goes on."""
+        self._job = job
+        self._loop.go_on()
+        if (error := self._error) is not None:
+            self._error = None
+            raise error
+        return self._result
+
+    def close(self) -> None:
+        for each in self.processes:
+            each.kill()
+        self._job = None
+        if not self._loop.has_ended:
+            self._loop.go_on()
+
+    async def _serve(self) -> None:
+        async with self.nodes.running():
+            self._loop.pause()
+            while self._job is not None:
+                try:
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(self._run_machines)
+                        self._result = await self._job()
+                        nursery.cancel_scope.cancel()
+                except ExceptionGroup as group:
+                    self._error = group.exceptions[0]
+                self._loop.pause()
+
+    async def _run_machines(self) -> None:
         while True:
-            processes = [each.process for each in self.machines.values()]
-            alive = [each for each in processes if each is not None and not each.has_ended]
-            ready = next(
-                (each for each in alive if each.is_ready() or each.wakes_at <= self.now), None
-            )
-            if ready is not None:
+            self.nodes.deliver()
+            self.check()
+            now = self.now + 1e-10
+            alive = [each for each in self.processes if not each.has_ended]
+            if ready := next((p for p in alive if p.wakes_at <= now or p.is_ready()), None):
                 ready.go_on()
-                self.check()
-                continue
-            due = min(self._events, default=None)
-            times = [each.wakes_at for each in alive] + ([due[0]] if due else [])
-            following = min(times, default=float("inf"))
-            if following > end:
-                self.now = end
-                return
-            self.now = max(self.now, following)
-            if due is not None and due[0] <= self.now:
-                self._events.remove(due)
-                due[2]()
-                self.check()
+            elif self._events and self._events[0][0] <= now:
+                heapq.heappop(self._events)[2]()
+            else:
+                times = [*(each.wakes_at for each in alive), *(e[0] for e in self._events[:1])]
+                with trio.move_on_at(min(times, default=1e9) - BOOTED) as self._nap:
+                    await trio.sleep_forever()
+
+    def _wake_up(self) -> None:
+        self._nap.cancel()
 
     def check(self) -> None:
         assert len(self.running()) <= self.most, f"at {self.now:.1f} s it runs on {self.running()}"
@@ -117,13 +193,30 @@ class World:
         machines = self.machines.values()
         return [each.name for each in machines if each.has_processes or each.has_address]
 
-    @property
-    def leases(self) -> list[Lease]:
-        """Those in the queue for the lock."""
-        return [self.store.leases[each.lease] for each in self.store.queue(UNIT)]
+    # ---- what an administrator sees and does
+
+    def queue(self):
+        """The claims for the lock."""
+        return self.do(partial(self.nodes.claims, UNIT))
 
     def states(self) -> dict[str, str]:
-        return {self.store.leases[each.lease].node: each.text for each in self.store.queue(UNIT)}
+        return {each.node: each.process.decode() for each in self.queue()}
+
+    def get(self, key: str) -> bytes | None:
+        return self.do(partial(self.nodes.get, key))
+
+    def put(self, key: str, value: str | None, lease: int = 0) -> None:
+        """None deletes it. Raises CallFailed."""
+        self.do(partial(self.nodes.put, key, value, lease))
+
+    def lease(self, verb: str, *arguments):
+        """Call a method of raftd.api.leases.Leases. Raises CallFailed."""
+        return self.do(partial(self.nodes.lease, verb, *arguments))
+
+    def drain(self, *nodes: str) -> None:
+        """These, and no others."""
+        for each in reversed(NODES):
+            self.put(f"{DRAINED}{each}", "" if each in nodes else None)
 
 
 class Machine:
@@ -135,14 +228,19 @@ class Machine:
         self.process: Process | None = None
         self.elected = UNIT
         self.settings = Settings()
+        self.watchdog = Watchdog(self, partial(Process, world))
         self.files = FakeFiles(self)
+        self.sockets = Sockets(self)
+        self.load = "loaded"
+        self.has_program = True
+        self.delay: Callable[[], float] = float
+        """How long the agent and the keeper stand still at their next step."""
         self.file_state = "disabled"
         self.check_status: int | None = 0
         """None: the check hangs."""
         self.has_leftovers = self.disk_hangs = False
         self.said: list[str] = []
         self.host: FakeHost | None = None
-        self.is_cut = False
         self.state = "inactive"
         self.needs_address = self.has_address = False
         self.result = "success"
@@ -168,16 +266,18 @@ class Machine:
 
     def elect(self) -> None:
         if self.process is None or self.process.has_ended:
-            self.process = Process(self.world, self._election().run)
+            self.process = Process(self.world, lambda: self._election().run())
 
     def finish(self) -> None:
         """What systemd calls if raftctl was killed after `stop_elect`."""
-        self.process = Process(self.world, self._election().finish)
+        self.process = Process(self.world, lambda: self._election().finish())
 
     def _election(self) -> Election:
         self.host = FakeHost(self)
         self.watchdog_at = float("inf")
-        return Election(Agent(self.settings, FakeQueue(self), self.host, self.files))
+        queue = Queue(self.elected, None, self.name, self.sockets)
+        self.agent = Agent(self.settings, queue, self.host, self.files)
+        return Election(self.agent)
 
     def stop_elect(self) -> None:
         """SIGTERM."""
@@ -187,29 +287,24 @@ class Machine:
     def kill_elect(self, *, restart: bool = True) -> None:
         """SIGKILL. Nobody keeps its lease alive any more, but the unit goes on."""
         assert self.process is not None
-        if not self.process.has_ended:
-            self.process.is_killed = True
-            self.process.go_on()
-        self._leave()
+        self.process.kill()
+        self.sockets.close()
         if restart:
             self.world.at(self.world.now + 0.3, self.elect)
 
-    def _leave(self) -> None:
-        for lease in self.world.store.leases.values():
-            if lease.node == self.name:
-                self.world.store.freeze(lease)
+    @property
+    def until(self) -> float:
+        return self.files.recall().until
 
     def cut(self) -> None:
-        if not self.is_cut:
-            self.last_seen = dict(self.world.store.items)
-        self.is_cut = True
-        self._leave()
+        self.world.nodes.cut(self.name, is_cut=True)
 
     def heal(self) -> None:
-        self.is_cut = False
+        self.world.nodes.cut(self.name, is_cut=False)
 
     def power_off(self) -> None:
         self.kill_elect(restart=False)
+        self.watchdog.power_off()
         self.cut()
         self.state, self.has_address, self.has_leftovers = "inactive", False, False
         self.files.reboot()

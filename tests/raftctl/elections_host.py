@@ -1,13 +1,22 @@
-"""What an agent in elections.py sees of its host: systemctl, probes, control groups and files."""
+"""What an agent in elections.py sees of its host: systemctl, probes, control groups, files,
+and the real fence keeper with a watchdog."""
 
 from __future__ import annotations
 
 from raftctl.elect.files import Files
 from raftctl.elect.host import Command, Host
+from raftctl.fence.device import TIMEOUT_S
+from raftctl.fence.files import KeeperFiles
+from raftctl.fence.keeper import TURN_S, Keeper
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 """If the unit needs it, systemd starts both."""
 SHOW_S = 0.02
+
+
+def dawdle(machine, process=None):
+    if seconds := machine.delay():
+        (process or machine.process).sleep(seconds)
 
 
 class FakeCommand(Command):
@@ -38,7 +47,8 @@ class FakeCommand(Command):
         if name == ADDRESS:
             return f"{common}ActiveState={'active' if machine.has_address else 'inactive'}"
         return (
-            f"{common}ActiveState={machine.state}\nResult={machine.result}\n"
+            "ExecStart={ path=/usr/bin/app ; argv[]=app ; ignore_errors=no ; pid=0 }\n"
+            f"{common}LoadState={machine.load}\nActiveState={machine.state}\nResult={machine.result}\n"
             f"ActiveEnterTimestamp={machine.starts}\nUnitFileState={machine.file_state}\n"
             f"Wants={ADDRESS if machine.needs_address else ''}"
         )
@@ -76,7 +86,8 @@ class FakeHost(Host):
 
     def feed(self, watchdog_s):
         machine = self._machine
-        assert self.now() <= machine.watchdog_at, "systemd would have killed the agent"
+        is_in_time = self.now() <= machine.watchdog_at or machine.delay is not float
+        assert is_in_time, "systemd would have killed the agent"
         machine.watchdog_at = self.now() + watchdog_s * 0.8  # the real one skips some calls
 
     def status(self, line):
@@ -85,7 +96,20 @@ class FakeHost(Host):
     def log(self, line):
         self._machine.said.append(line)
 
+    def hurry(self):
+        pass
+
+    def settings(self, name):
+        return self._machine.settings
+
+    def escaped(self, unit, group, named=()):
+        return []
+
+    def forget(self, kept):
+        pass
+
     def begin(self, *words):
+        dawdle(self._machine)
         self._commands.append(FakeCommand(self._machine, words))
         return self._commands[-1]
 
@@ -108,12 +132,42 @@ class FakeFiles(Files):
         super().__init__(machine.elected, "/nowhere")
         self._machine = machine
         self._held = self._members = None
+        self.is_full = False
+        self.reloads = 1
         self.reboot()
 
     def reboot(self):
-        self._memory, self._permits = None, False
+        self._memory, self._permits, self.fence = None, False, None
+
+    def is_fenced(self):
+        return self.fence is not None
+
+    def save_fence(self, until):
+        dawdle(self._machine)
+        if self.is_full and self.fence is None and until is not None:
+            raise OSError(28, "No space left on device")
+        self.fence = until
+        dawdle(self._machine)
+
+    def _keeper(self):
+        said = self._machine.watchdog.said
+        dawdle(self._machine)
+        return said
+
+    def reset_ms(self):
+        return 0
+
+    def lacks(self, program, elsewhere):
+        return not self._machine.has_program
+
+    def rivals(self, ip):
+        return []
+
+    def save_users(self, users):
+        pass
 
     def remember(self, memory, *, permits):
+        dawdle(self._machine)
         self._memory, self._permits = memory, permits
 
     def recall(self):
@@ -136,6 +190,9 @@ class FakeFiles(Files):
     def save_hold(self, lease):
         self._held = lease
 
+    def other_sets(self):
+        return {}
+
     def members(self):
         return self._members or super().members()
 
@@ -144,7 +201,7 @@ class FakeFiles(Files):
         return True
 
     def generation(self):
-        return 1
+        return self.reloads
 
     def started(self):
         return set()
@@ -153,3 +210,68 @@ class FakeFiles(Files):
         machine = self._machine
         runs = machine.has_address if unit == ADDRESS else machine.is_started
         return str(machine.starts) if runs else ""
+
+
+class Watchdog(KeeperFiles):
+    """The device, and the keeper's process with its files."""
+
+    def __init__(self, machine, spawn):
+        self._machine = machine
+        self._spawn = spawn
+        self._fires_at = None
+        self.process = None
+        self.said = b""
+        self.must_end = False
+        self.resets = 0
+
+    def start(self):
+        if self.process is None or self.process.has_ended:
+            self.must_end = False
+            self.process = self._spawn(self._keep)
+
+    def kill(self):
+        if self.process is not None:
+            self.process.kill()
+        self.said = b""
+
+    def power_off(self):
+        self.kill()
+        self._fires_at = None
+
+    def _keep(self):
+        keeper = Keeper(self, self, self._now)
+        while keeper.turn(must_end=self.must_end):
+            self.process.sleep(TURN_S)
+        self.said = b""
+
+    def _now(self):
+        now = self._machine.world.now
+        dawdle(self._machine, self.process)
+        return now
+
+    def say(self, word):
+        dawdle(self._machine, self.process)
+        self.said = word
+
+    def deadlines(self):
+        until = self._machine.files.fence
+        dawdle(self._machine, self.process)
+        return {} if until is None else {self._machine.elected: until}
+
+    def feed(self):
+        world = self._machine.world
+        if self._fires_at is None:
+            world.at(world.now + TIMEOUT_S, self._fire)
+        self._fires_at = world.now + TIMEOUT_S
+
+    def disarm(self):
+        dawdle(self._machine, self.process)
+        self._fires_at = None
+
+    def _fire(self):
+        machine = self._machine
+        if self._fires_at is not None and self._fires_at > machine.world.now + 1e-6:
+            machine.world.at(self._fires_at, self._fire)
+        elif self._fires_at is not None:
+            self.resets += 1
+            machine.power_off()

@@ -178,3 +178,13 @@ def test_a_new_mac_address_is_announced_at_once(host: Host) -> None:
     host.state = UP._replace(mac=OTHER)
     host.turn()
     assert host.announced == [60]
+
+
+def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Host) -> None:
+    for _ in range(3):
+        host.claims = {OTHER, OWN}
+        host.turn()
+        host.run(GAPS_S[-1])
+        assert [*host.keeper.rivals] == [OTHER]
+    host.run(6)
+    assert not host.keeper.rivals

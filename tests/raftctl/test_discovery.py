@@ -52,7 +52,8 @@ def test_without_a_node_the_message_names_raftd_init(host: Host, raftctl: Raftct
     result = raftctl("status")
     assert result.code == 3
     assert result.err == (
-        "raftctl: No raftd node runs on this host; `raftd init` sets one up; --socket or "
+        "raftctl: No raftd node runs on this host; `raftd init` sets one up, or `raftd join`;"
+        " --socket or "
         "RAFTD_SOCKET name a socket elsewhere\n"
     )
 

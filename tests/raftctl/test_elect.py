@@ -17,10 +17,10 @@ from typing import Any
 import pytest
 
 from raftctl.elect import files, settings
-from raftctl.elect.candidates import RUNS, WAITS
 from raftctl.elect.host import Host
 from raftctl.elect.queue import Place, Queue
 from raftctl.elect.unit import Unit, full_name, read, service_for
+from raftd.workloads.services import RUNS, WAITS
 from tests.client.answers import base64
 from tests.raftctl import canned
 from tests.raftctl.conftest import Raftctl

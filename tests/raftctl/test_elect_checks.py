@@ -19,6 +19,8 @@ from raftctl.elect.settings import CheckSettings, Settings
 from raftctl.failure import Failure
 from raftctl.margins import Margins
 
+TEN, ELEVEN = (f"raftd-address@192.0.2.{each}-24.service" for each in (10, 11))
+
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 
 
@@ -38,15 +40,35 @@ def test_settings_are_read(load):
     assert settings.load("app.service") == load("") == Settings()
     found = load('ttl = "2500ms"\nstop_time = 0\n[check]\ntcp = 80\ngrace = "2min"')
     assert found == (Margins(2.5, 0), CheckSettings("tcp", "localhost:80", grace_s=120))
-    address = "raftd-address@192.0.2.10-24"
-    assert load('[check]\ntcp = "192.0.2.100:80"', address).check.standby
-    assert not load('[check]\ntcp = "192.0.2.10:80"', address).check.standby
+    assert load("\ufefffence = true\r\n") == Settings(Margins(30, fences=True))
+
+
+@pytest.mark.parametrize(
+    "text, units, expected",
+    [
+        ('tcp = "192.0.2.100:80"', [TEN], True),
+        ('tcp = "192.0.2.10:80"', [TEN], False),
+        ("tcp = 80", ["lb.target", "inner.target", TEN, ELEVEN], True),
+        ('tcp = "192.0.2.11:80"', ["lb.target", TEN, ELEVEN], False),
+        ("tcp = 80", ["lb.target", TEN, "app.service"], False),
+        ("tcp = 80", ["lb.target"], False),
+        ("tcp = 80\nstandby = false", [TEN], False),
+        ("tcp = 80\nstandby = true", ["app.service"], True),
+    ],
+)
+def test_the_check_of_a_set_of_addresses_also_runs_on_standbys(load, text, units, expected):
+    assert load(f"[check]\n{text}").check.runs_on_standbys(units) is expected
 
 
 @pytest.mark.parametrize(
     "text, words",
     [
         ("ttl = ", "Invalid value"),
+        ("ttl = 20\nttl = 30", "given twice, in lines 1 and 2"),
+        ("ttl\u00a0= 20", "NO-BREAK SPACE"),
+        ("fence = true\nttl = 24", "at least 25"),
+        ("fence = true\nstop_time = 20", "below ttl"),
+        ("[check]\ntcp = 1\nfence = true", "fence must come before"),
         ("tll = 3", "no setting 'tll'"),
         ('ttl = "61s"', "ttl must be from 1 to 60"),
         ("ttl = nan", "ttl must be from 1 to 60"),
@@ -130,11 +152,14 @@ def test_a_certificate_must_be_trusted_and_for_the_name(probe, tmp_path, monkeyp
             self.send_response_only(200)
             self.end_headers()
 
-    make = "req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout key -out cert.pem"
-    for words in (make, "rehash ."):
+    # The CA has no keyUsage, which Python demands from 3.13 on, and curl does not.
+    new = "req -x509 -newkey ed25519 -nodes"
+    authority = f"{new} -subj /CN=CA -keyout ca.key -out ca.pem"
+    make = f"{new} -subj /CN=localhost -keyout key -out cert -CA ca.pem -CAkey ca.key"
+    for words in (authority, make, "rehash ."):
         subprocess.run(["openssl", *words.split()], cwd=tmp_path, check=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(tmp_path / "cert.pem", tmp_path / "key")
+    context.load_cert_chain(tmp_path / "cert", tmp_path / "key")
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
 
@@ -142,9 +167,17 @@ def test_a_certificate_must_be_trusted_and_for_the_name(probe, tmp_path, monkeyp
             threading.Thread(target=server.handle_request, daemon=True).start()
             return probe("http", f"https://{name}:{server.server_port}/", **more)
 
-        assert get("localhost").endswith("signed certificate; verify = false allows it")
+        assert get("localhost").endswith("issuer certificate; verify = false allows it")
         assert get("127.0.0.1", verify=False) == ""
         monkeypatch.delenv("SSL_CERT_FILE", raising=False)
         monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+        usual = ssl.create_default_context
+
+        def strict(**options):
+            context = usual(**options)
+            context.verify_flags |= ssl.VERIFY_X509_STRICT
+            return context
+
+        monkeypatch.setattr(ssl, "create_default_context", strict)
         assert get("localhost") == ""
         assert "mismatch" in get("127.0.0.1")

@@ -7,7 +7,7 @@ import pytest
 from raftctl.elect.admission import judge
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.unit import Unit, read
-from raftctl.elect.unit_set import Graph, Member, discover, further_locks
+from raftctl.elect.unit_set import Graph, Member, discover, further_locks, mount_users
 from raftctl.margins import Margins
 
 APP, BOOT = "app.service", "multi-user.target"
@@ -119,3 +119,23 @@ def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_pat
     assert first.save(members, {})
     assert not second.save([Member(IP, "address")], {})
     assert second.other_sets() == {APP: members}
+
+
+def test_a_fenced_set_keeps_a_mount_that_another_unit_uses():
+    facts = graph(f"{APP} pulls a.mount", "b.service pulls a.mount", "b.service is active")
+    assert [each.name for each in discover(facts, APP, fences=True)] == [APP, "a.mount"]
+
+
+def test_other_users_of_a_mount_fail_without_it_unless_a_member_would_fail_with_them():
+    users = [f"{each}.service pulls a.mount" for each in ("app", "dump", "migrate", "wants")]
+    found = graph(*users, f"{APP} pulls migrate.service")
+    for name in ("dump.service", "migrate.service"):
+        found.units[name] = found[name]._replace(requires=("a.mount",))
+    guards = mount_users(found, discover(found, APP))
+    assert guards == {"dump.service": "Assert", "migrate.service": "Condition"}
+
+
+def test_a_triggered_service_is_found_although_systemd_has_forgotten_its_trigger():
+    found = graph(f"j.timer part_of {APP}", "j.timer triggers j.service")
+    found.units["j.service"] = found["j.service"]._replace(triggered_by=())
+    assert discover(found, APP)[-1][:2] == ("j.service", "triggered")

@@ -1,44 +1,63 @@
-"""`raftctl elect` in virtual time: times, checks, broken standbys, holds, random faults."""
+"""`raftctl elect` in virtual time: times, checks, broken standbys, holds."""
 
 from __future__ import annotations
 
-import random
-
 import pytest
 
-from raftctl.elect import records
-from raftctl.elect.candidates import AILING, BROKEN, HELD_STOPPED, RUNS, UNFIT, WAITS
-from raftctl.elect.records import ASKED, HOLDS, RESUMING, SAVED, SERVICES, Hold, Move
 from raftctl.elect.settings import CheckSettings, Settings
 from raftctl.failure import Failure
 from raftctl.margins import Margins
-from tests.raftctl.elections import UNIT, World
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS, SERVICES
+from raftd.workloads.services import (
+    AILING,
+    ASKED,
+    BROKEN,
+    HELD_STOPPED,
+    RESUMING,
+    RUNS,
+    SAVED,
+    UNFIT,
+    WAITS,
+    Hold,
+    Move,
+)
+from tests.raftctl.elections import UNIT, make_world
 from tests.raftctl.test_election import NODES, gap, wish
+
+__all__ = ["make_world", "three"]
 
 USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)
 CHECK = CheckSettings("command", "probe")
 HOLD = f"{HOLDS}{UNIT}"
 
 
-def three(margins=USUAL, check=None):
-    """node1 runs the unit with an address, and node2 and node3 wait."""
-    world = World(*NODES)
-    for machine in world.machines.values():
-        machine.settings, machine.needs_address = Settings(margins, check), True
-        machine.elect()
-        world.run(2)
-    assert world.running() == ["node1"]
-    return world
+@pytest.fixture
+def three(make_world):
+    def three(margins=USUAL, check=None):
+        """node1 runs the unit with an address, and node2 and node3 wait."""
+        world = make_world(*NODES, election_s=0.4 if margins == FAST else 2.5)
+        for machine in world.machines.values():
+            machine.settings, machine.needs_address = Settings(margins, check), True
+            if margins.fences:
+                machine.watchdog.start()
+            machine.elect()
+            world.run(1)
+        assert world.running() == ["node1"]
+        return world
+
+    return three
 
 
 def last_move(world):
-    return records.decode(Move(), world.store.items[f"{SERVICES}{UNIT}"].value)[:3]
+    return services.decode(Move(), world.get(f"{SERVICES}{UNIT}"))[:3]
 
 
 # ---- sets and times
 
 
-def test_leftover_processes_are_killed_before_the_lock_is_released():
+@pytest.mark.long
+def test_leftover_processes_are_killed_before_the_lock_is_released(three):
     world = three()
     world["node1"].has_leftovers = world["node1"].disk_hangs = True
     wish(world, "node3")
@@ -50,8 +69,9 @@ def test_leftover_processes_are_killed_before_the_lock_is_released():
     assert last_move(world) == ("node3", "node1", "an administrator has moved it")
 
 
-def test_hosts_that_elect_different_units_with_one_address_exclude_each_other():
-    world = World("node1", "node2")
+@pytest.mark.long
+def test_hosts_that_elect_different_units_with_one_address_exclude_each_other(make_world):
+    world = make_world("node1", "node2")
     world["node2"].elected = "other.service"
     for machine in world.machines.values():
         machine.needs_address = True
@@ -63,7 +83,7 @@ def test_hosts_that_elect_different_units_with_one_address_exclude_each_other():
     assert world.running() == ["node2"]
 
 
-def test_only_the_holder_lets_units_start_and_not_while_it_stops_them():
+def test_only_the_holder_lets_units_start_and_not_while_it_stops_them(three):
     world = three()
     assert [world[node].files.permits() for node in NODES] == [True, False, False]
     world["node1"].stop_s = 10
@@ -72,14 +92,16 @@ def test_only_the_holder_lets_units_start_and_not_while_it_stops_them():
     assert not any(world[node].files.permits() for node in NODES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("margins", [USUAL, FAST, SLOW])
-def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hangs(margins):
+def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hangs(three, margins):
     world = three(margins, CHECK._replace(timeout_s=1000))
-    holder, lease = world["node1"], world.leases[0]
+    holder = world["node1"]
     holder.stop_s, holder.check_status = 1000, None
     world.run(3)
     holder.cut()
-    world.run(lease.until - margins.term_s - world.now + 0.01)
+    world.run(margins.tick_s / 2)
+    world.run(holder.until - margins.term_s - world.now + 0.01)
     assert holder.state == "deactivating"
     world.run(margins.term_s - margins.kill_s - 0.02)
     assert world.running() == ["node1"]
@@ -87,7 +109,8 @@ def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hang
     assert world.running() == []
 
 
-def test_a_planned_stop_may_take_longer_than_the_ttl():
+@pytest.mark.long
+def test_a_planned_stop_may_take_longer_than_the_ttl(three):
     world = three(FAST)
     world["node1"].stop_s = 20
     wish(world, "node2")
@@ -95,20 +118,21 @@ def test_a_planned_stop_may_take_longer_than_the_ttl():
     assert (world.running(), world["node1"].result) == (["node2"], "success")
 
 
-def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases():
+@pytest.mark.long
+def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases(three):
     world = three()
     for node in NODES:
         world[node].cut()
     world.run(12)
     assert world.running() == []
-    for lease in world.leases:
-        world[lease.node].heal()
-        world.store.count_anew(lease)
+    for node in NODES:
+        world[node].heal()
+    world.do(world.nodes.cluster.leader)
     assert gap(world) < 3
 
 
-def test_a_refusing_agent_stops_its_unit():
-    world = World("node1")
+def test_a_refusing_agent_stops_its_unit(make_world):
+    world = make_world("node1")
     world["node1"].file_state = "enabled"
     world["node1"].start()
     world["node1"].elect()
@@ -117,7 +141,8 @@ def test_a_refusing_agent_stops_its_unit():
     assert world.running() == []
 
 
-def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit():
+@pytest.mark.long
+def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
     world = three()
     world["node1"].file_state = "enabled"
     world["node1"].kill_elect()
@@ -129,8 +154,9 @@ def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit():
 # ---- checks and standbys
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status, why", [(1, "status 1"), (None, "no answer in 2 s")])
-def test_a_frozen_service_is_killed_and_moves(status, why):
+def test_a_frozen_service_is_killed_and_moves(three, status, why):
     world = three(check=CHECK)
     holder = world["node1"]
     holder.stop_s = 1000
@@ -145,7 +171,8 @@ def test_a_frozen_service_is_killed_and_moves(status, why):
     assert last_move(world) == ("node2", "node1", f"has failed (check: {why})")
 
 
-def test_failures_do_not_count_during_the_grace_time():
+@pytest.mark.long
+def test_failures_do_not_count_during_the_grace_time(three):
     world = three(check=CHECK)
     world["node2"].check_status = 1
     wish(world, "node2")
@@ -155,7 +182,8 @@ def test_failures_do_not_count_during_the_grace_time():
     assert world.states()["node2"].startswith(BROKEN)
 
 
-def test_a_slow_restart_by_hand_has_the_grace_time_too():
+@pytest.mark.long
+def test_a_slow_restart_by_hand_has_the_grace_time_too(three):
     world = three(check=CHECK)
     holder = world["node1"]
     holder.state, holder.check_status = "deactivating", 1
@@ -165,7 +193,8 @@ def test_a_slow_restart_by_hand_has_the_grace_time_too():
     assert world.running() == ["node1"]
 
 
-def test_an_address_moves_only_to_a_host_whose_check_passes():
+@pytest.mark.long
+def test_an_address_moves_only_to_a_host_whose_check_passes(three):
     world = three(check=CHECK._replace(standby=True))
     for node in reversed(NODES):
         world[node].check_status = 1
@@ -176,10 +205,11 @@ def test_an_address_moves_only_to_a_host_whose_check_passes():
     assert (world.running(), world["node2"].starts) == (["node3"], 0)
 
 
-def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it():
+@pytest.mark.long
+def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it(three):
     world = three()
     world["node2"].lives_s = world["node3"].lives_s = 0.05
-    world.drained = {"node1"}
+    world.drain("node1")
     world.run(400)
     assert (world.running(), world["node1"].starts) == (["node1"], 2)
     world["node3"].lives_s = float("inf")
@@ -192,25 +222,24 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
 
 
 def held(world):
-    item = world.store.items.get(HOLD)
-    return records.decode(Hold(), item.value if item else "")
+    return services.decode(Hold(), world.get(HOLD) or "")
 
 
 def hold(world, node):
-    lease = world.store.grant("administrator").id
-    world.store.put(HOLD, records.encode(Hold(node, ASKED, lease)), lease)
+    lease = world.lease("grant", 60_000).id
+    world.put(HOLD, services.encode(Hold(node, ASKED, lease)), lease)
 
 
 def resume(world):
     found = held(world)
     if found.step == ASKED:
-        world.store.revoke(found.lease)
+        world.lease("revoke", found.lease)
     else:
-        world.store.put(HOLD, records.encode(found._replace(step=RESUMING)), found.lease)
+        world.put(HOLD, services.encode(found._replace(step=RESUMING)), found.lease)
 
 
 @pytest.fixture
-def world():
+def world(three):
     world = three()
     hold(world, "node1")
     world.run(3)
@@ -218,6 +247,7 @@ def world():
     return world
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["cut", "stop_elect", "kill_elect"])
 def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(world, fault):
     holder = world["node1"]
@@ -235,6 +265,7 @@ def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(
     assert world.running() in (["node2"], ["node3"])
 
 
+@pytest.mark.long
 def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
     world["node1"].power_off()
     world.run(60)
@@ -248,9 +279,10 @@ def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
     assert world.running() == ["node1"]
 
 
+@pytest.mark.long
 def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
     world["node1"].power_off()
-    world.store.revoke(held(world).lease)
+    world.lease("revoke", held(world).lease)
     world.run(20)
     world["node1"].elect()
     world.run(20)
@@ -258,60 +290,3 @@ def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
     world["node1"].heal()
     world.run(5)
     assert (world["node1"].files.hold(), world.states()["node1"]) == (None, WAITS)
-
-
-# ---- everything at once
-
-
-@pytest.mark.parametrize(
-    "seed", [*range(9), *(pytest.param(each, marks=pytest.mark.long) for each in range(9, 45))]
-)
-def test_two_hosts_never_run_the_unit_whatever_happens(seed):
-    chance = random.Random(seed)
-    world = three((USUAL, FAST, SLOW)[seed % 3])
-    for _ in range(150):
-        world.run(chance.choice((0.02, 0.05, 0.5, 3, 12, 40)) * chance.random())
-        _disturb(world, world[chance.choice(NODES)], chance)
-    for machine in world.machines.values():
-        machine.heal()
-        machine.can_fork = True
-        machine.stop_s = 0.1
-        machine.hang(False)
-        if machine.state == "deactivating":
-            machine.end("success")
-        machine.elect()
-    world.drained = set()
-    if held(world).step:
-        resume(world)
-    world.run(130)
-    assert ([*world.states().values()].count(RUNS), held(world)) == (1, Hold())
-    assert len(world.running()) == 1
-    starts = sum(machine.starts for machine in world.machines.values())
-    world.run(100)
-    assert sum(machine.starts for machine in world.machines.values()) == starts
-
-
-def _disturb(world, machine, chance):
-    def toggle_hold():
-        if held(world).step:
-            resume(world)
-        else:
-            hold(world, next(iter(world.running()), machine.name))
-
-    def reboot():
-        machine.power_off()
-        machine.elect()
-
-    faults = [
-        *[machine.cut, machine.kill_elect, toggle_hold] * 2,
-        *[machine.heal] * 6,
-        reboot,
-        lambda: machine.end("signal"),
-        lambda: wish(world, machine.name),
-        lambda: machine.hang(chance.random() < 0.3),
-        lambda: world.drained.symmetric_difference_update({machine.name}),
-        lambda: setattr(machine, "stop_s", chance.choice((0.1, 2, 30, 1000))),
-        lambda: setattr(machine, "can_fork", chance.random() < 0.7),
-        lambda: setattr(machine, "has_leftovers", machine.has_processes),
-    ]
-    chance.choice(faults)()

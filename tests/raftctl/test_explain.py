@@ -6,8 +6,9 @@ import json
 
 import pytest
 
-from raftctl.elect.records import Move, encode
 from raftctl.encoding import from_wire, wire
+from raftd.workloads import agents
+from raftd.workloads.services import UNRECORDED, Move, encode
 
 KEY, LOCK = "raftd/services/web.service", "raftd/units/web.service"
 FIRST = (KEY, "a", encode(Move("a", "", "first start")))
@@ -28,7 +29,10 @@ def serve(daemon, *changes):
     def history(asked):
         assert asked["stale"]
         found = [e for e in events[::-1] if from_wire(e["key"]).startswith(from_wire(asked["key"]))]
-        return {"events": found, "more": False}
+        return {
+            "events": [{"created": 1, "version": 1, "uid": 0} | e for e in found],
+            "more": False,
+        }
 
     claim = {"lock": wire(LOCK.encode()), "process": wire(b"runs"), "lease": 1, "since_ms": 0}
     elected = {"kind": "leader", "time_ms": 5, "term": 1, "leader": "b", "of_a_later_release": 1}
@@ -62,6 +66,16 @@ def test_host_that_recorded_nothing(daemon, raftctl, later):
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
     assert "recorded no reason" in found["unknown"]
     assert (found["evidence"], found["down_ms"]) == (["a does not answer"], None)
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftctl, is_earlier):
+    reset = ("raftd/agents/web.service/1", "a", agents.encode(agents.Report(reset_ms=1500)))
+    start = (KEY, "b", encode(Move("b", "a", UNRECORDED)))
+    serve(daemon, *[reset] * is_earlier, FIRST, start, reset)
+    found = json.loads(raftctl("explain", "web", "-o", "json").text)
+    assert ("watchdog has reset" in found["cause"]) != is_earlier
+    assert (found["unknown"] is None) != is_earlier
 
 
 @pytest.mark.parametrize(

@@ -128,7 +128,7 @@ _REASON = {"reason": "because"}
             "org.varlink.service.MethodNotFound",
             {"method": "x"},
             1,
-            "the daemon does not know io.raftd.Node.Reload: is it older than this raftctl (0.2.0)?",
+            "the daemon does not know io.raftd.Node.Reload: is it older than this raftctl (0.3.0)?",
         ),
         (
             "status",

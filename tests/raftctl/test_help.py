@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from functools import reduce
 
 import click
 import pytest
@@ -24,6 +25,10 @@ def _commands(command: click.Command, path: tuple[str, ...]) -> Iterator[tuple[s
 
 
 _ALL = list(_commands(root, ()))
+_OTHER_PROGRAMS = ("sqlite3 ", "systemctl ")
+_USE_THIS_HOST = {"clients", "init", "metrics", "once", "reboot", "snapshot", "state", "version"}
+"""Some examples of these commands read or change files of this host."""
+_OF_THE_NODE = [path for path in _ALL if _USE_THIS_HOST.isdisjoint(path[:1])]
 
 
 @pytest.mark.parametrize("path", _ALL, ids=" ".join)
@@ -37,30 +42,36 @@ def test_each_command_has_help(raftctl: Raftctl, path: tuple[str, ...]) -> None:
     assert listed is None or "..." not in listed[1], "a summary is cut"
 
 
+def _examples(raftctl: Raftctl, path: tuple[str, ...]) -> list[list[str]]:
+    """The words after `raftctl` in each line of the examples, up to a pipe or a remark."""
+    section = raftctl(*path, "-h").text.partition("Examples:\n")[2].partition("\n\n")[0]
+    lines = [line.strip() for line in section.splitlines()]
+    ours = [line for line in lines if not line.startswith(_OTHER_PROGRAMS)]
+    calls = [re.fullmatch(r"(?:.* \| )?raftctl (.*)", line) for line in ours]
+    assert all(calls), ours
+    commands = [re.split(r" {2,}| [|>] | \|\| ", call[1])[0] for call in calls]
+    return [shlex.split(re.sub(r"\$\(.*?\)", "output", command)) for command in commands]
+
+
 @pytest.mark.parametrize("path", _ALL, ids=" ".join)
-def test_examples_are_commands_there_are(raftctl: Raftctl, path: tuple[str, ...]) -> None:
-    examples = re.findall(r"raftctl (.*)", raftctl(*path, "-h").text.partition("Examples:")[2])
-    for example in examples:
-        if not example.startswith(
-            (
-                "jobs",
-                "kv",
-                "lock",
-                "log",
-                "leader",
-                "members",
-                "status",
-                "reload",
-                "drain",
-                "units",
-                "--node",
-            )
-        ):
-            continue  # not an example, but a sentence
-        words = shlex.split(re.split(r" {2,}| [|>] | \|\| ", example)[0])
+def test_each_example_is_understood(raftctl: Raftctl, path, monkeypatch) -> None:
+    """No command runs here: some would set this host up, or reboot it."""
+    examples, reached = _examples(raftctl, path), []
+    for each in _ALL[1:]:
+        command = reduce(lambda group, name: group.get_command(None, name), each, root)
+        monkeypatch.setattr(command, "callback", lambda **_: reached.append(True))
+    for words in examples:
+        reached.clear()
+        result = raftctl(*words)
+        assert (result.code, result.err, bool(reached)) == (0, "", True), words
+
+
+@pytest.mark.parametrize("path", _OF_THE_NODE, ids=" ".join)
+def test_examples_get_as_far_as_the_node(raftctl: Raftctl, path: tuple[str, ...]) -> None:
+    for words in _examples(raftctl, path):
         result = raftctl("--socket", "/nonexistent/raftd.sock", *words)
         if {"--file", "revoke", "changes.json"} & set(words):
             allowed = {1, 3}
         else:
             allowed = {2} if "--check" in words else {3}
-        assert result.code in allowed, (example, result.err)
+        assert result.code in allowed, (words, result.err)

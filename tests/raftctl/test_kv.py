@@ -174,7 +174,7 @@ def _many(count: int) -> Any:
             start = [base64(key) for key in keys].index(asked["after"]) + 1
         page = keys[start : start + min(asked["limit"], 1000)]
         items = [canned.item(key, b"v") for key in page]
-        return {"items": items, "more": start + len(page) < count}
+        return {"items": items, "more": start + len(page) < count, "revision": 42}
 
     return answer
 
@@ -186,9 +186,9 @@ def test_range_turns_pages_until_the_end_or_the_limit(daemon: FakeDaemon, raftct
     limited = raftctl("kv", "range", "key/", "--limit", "1001", "-o", "json").text.splitlines()
     assert [json.loads(line)["key"] for line in limited] == everything[:1001]
     pages = daemon.asked("Range")[3:]
-    asked = {"prefix": base64(b"key/"), "stale": False, "timeout_ms": 4500}
+    asked = {"prefix": base64(b"key/"), "timeout_ms": 4500}
     after = base64(b"key/00999")
-    assert pages == [asked | {"limit": 1000}, asked | {"limit": 1, "after": after}]
+    assert pages == [asked | {"limit": 1000}, asked | {"limit": 1, "after": after, "revision": 42}]
 
 
 def test_a_range_without_progress_ends_with_an_error(daemon: FakeDaemon, raftctl: Raftctl) -> None:
@@ -196,7 +196,7 @@ def test_a_range_without_progress_ends_with_an_error(daemon: FakeDaemon, raftctl
         daemon.answers["Range"] = {"items": items, "more": True}
         result = raftctl("kv", "range")
         assert result.code == 1
-        assert "more keys, but none after this one" in result.err
+        assert "more keys, but the daemon does not show them" in result.err
 
 
 def test_range_on_a_terminal_is_a_table(

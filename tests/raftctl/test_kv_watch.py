@@ -96,6 +96,7 @@ def test_a_command_runs_for_each_change_and_its_failure_ends_the_watch(socket: P
         assert run.wait(20) == 1
 
 
+@pytest.mark.long
 def test_no_change_is_missed_in_silence(capfd: pytest.CaptureFixture[str]) -> None:
     """After `raftd recover`, all old positions count as trimmed."""
     with Cluster(1).start() as cluster:

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from raftctl import drop_in, jobs
 from raftctl.exit_codes import ExitCode
+from raftctl.jobs import claims, drop_in
 from tests.client.answers import base64, event
 from tests.raftctl import canned
 from tests.raftctl.conftest import Raftctl
@@ -79,7 +79,7 @@ class Store:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr(jobs, "time", clock)
+    monkeypatch.setattr(claims, "time", clock)
     monkeypatch.delenv("INVOCATION_ID", raising=False)
     return clock
 
@@ -196,6 +196,28 @@ def test_the_leaders_clock_counts_only_if_most_others_agree(
     store.others_ahead_ms = others
     result = raftctl(*CLAIM)
     assert (result.code, "the clock of node2, the leader," in result.err) == (code, code > 0)
+
+
+@pytest.mark.parametrize("error_ms", [-24 * HOUR_MS, HOUR_MS // 5, 24 * HOUR_MS])
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
+    raftctl, store, daemon, monkeypatch, error_ms, is_noticed
+):
+    """It is not noticed if it becomes the leader between the look at the clocks and the claim."""
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    store.others_ahead_ms = (0, 0)
+    if not is_noticed:
+        daemon.answers["GetStatus"] = store.status({})
+    store.ahead_ms = error_ms
+    assert raftctl(*CLAIM).code == 0
+    daemon.answers["GetStatus"] = store.status
+    store.clock.ms += HOUR_MS - 1
+    for words in ((), ("--ended",)):
+        raftctl(*CLAIM, *words)
+        for store.ahead_ms in (0, error_ms):
+            assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
+    store.clock.ms += 1
+    assert raftctl(*CLAIM).code == 0
 
 
 def test_a_run_in_the_future_does_not_stop_the_job_in_silence(

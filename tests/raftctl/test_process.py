@@ -208,6 +208,34 @@ def test_ctrl_c_ends_with_130_quietly(daemon: FakeDaemon, command: str) -> None:
     assert process.returncode == 130
 
 
+_INTERRUPTED_BEFORE_A_STEP = """
+import sys
+from raftctl.cli import main
+from raftd.client import blocking
+
+def run(coroutine, original=blocking.run):
+    if coroutine.__name__ == "receive":
+        raise KeyboardInterrupt
+    return original(coroutine)
+
+blocking.run = run
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+def test_ctrl_c_between_two_replies_prints_no_warning(daemon):
+    daemon.answers["ReadLog"] = Stream([{"entries": [canned.entry(1)]}])
+    ended = subprocess.run(
+        [sys.executable, "-c", _INTERRUPTED_BEFORE_A_STEP, "log", "tail", "-f", "--from", "1"],
+        env=_environment(daemon),
+        cwd=_REPOSITORY,
+        capture_output=True,
+        check=False,
+        timeout=60,
+    )
+    assert (ended.returncode, ended.stderr) == (0, b"")
+
+
 def test_following_on_a_terminal_redraws_uncommitted_entries(daemon: FakeDaemon) -> None:
     go_on = [threading.Event(), threading.Event()]
     daemon.answers["ReadLog"] = Stream(
@@ -286,7 +314,8 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert "raftctl.answers" not in imported
     ours = {name for name in imported if name.startswith("raftd.")}
     parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
-    assert ours == {
+    records = {"keys", "clocks", "reboots"} if words.startswith("status") else {"keys"}
+    assert ours - {"raftd.workloads", *(f"raftd.workloads.{each}" for each in records)} == {
         "raftd.client",
         "raftd.errors",
         "raftd.quantities",

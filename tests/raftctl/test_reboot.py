@@ -85,6 +85,9 @@ class Cluster(Host):
     def time(self) -> float:
         return self.now
 
+    def monotonic(self) -> float:
+        return self.now - NOON
+
     def sleep(self, seconds: float) -> None:
         self.now += seconds
         self.later()
@@ -140,7 +143,12 @@ def test_a_host_that_needs_it_takes_the_turn_is_drained_and_reboots(
     result = raftctl(*NEEDED)
     assert (result.code, result.err) == (0, "")
     assert cluster.done == ["take", "drain", "reboot"]
-    assert cluster.turn == {"node": "node1", "boot": "boot1", "drained": False}
+    assert cluster.turn == {
+        "node": "node1",
+        "boot": "boot1",
+        "drained": False,
+        "since_ms": NOON * 1000,
+    }
 
 
 def test_after_the_reboot_the_turn_is_free_when_the_checks_succeed(
@@ -441,3 +449,15 @@ def test_the_status_reports_a_host_that_keeps_the_turn(
     assert f"node2  {warning}\n" in raftctl("status").text
     checked = raftctl("status", "--check")
     assert (checked.code, checked.text) == (1, f"RAFTD WARNING: node2: {warning}\n")
+
+
+def test_the_age_of_a_turn_is_by_the_clocks_of_most_hosts(raftctl, cluster):
+    """This host's clock is a day ahead."""
+    cluster.now += 86_400
+    for member in cluster.status["members"]:
+        member["clock_ms"] = 0 if member["name"] == "node1" else -86_400_000
+    cluster.has_turn("node2", since_ms=int(NOON * 1000))
+    assert raftctl(*NEEDED).code == 0
+    cluster.turn = None
+    raftctl(*NEEDED)
+    assert cluster.turn["since_ms"] == NOON * 1000

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from raftctl import drop_in, losses
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
+from raftctl.jobs import drop_in, losses
 from tests.client.answers import item
 from tests.raftctl import canned, test_once
 from tests.raftctl.test_once import CLAIM, HOUR_MS

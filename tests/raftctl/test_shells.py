@@ -87,6 +87,7 @@ def _store(daemon, keys):
     }
 
 
+@pytest.mark.long
 def test_a_key_is_inserted_as_one_word(shell):
     assert shell.enter("raftctl kv get od\t") == ["kv", "get", ODD]
 

@@ -227,17 +227,17 @@ def test_transfer_prints_the_new_leader(daemon: FakeDaemon, raftctl: Raftctl) ->
 def test_version_prints_the_versions_of_client_and_daemon(
     daemon: FakeDaemon, raftctl: Raftctl
 ) -> None:
-    assert raftctl("version").text == "raftctl  0.2.0\nraftd    0.1.0, node node1\n"
+    assert raftctl("version").text == "raftctl  0.3.0\nraftd    0.1.0, node node1\n"
     found = json.loads(raftctl("version", "-o", "json").out)
-    assert found == {"client": "0.2.0", "daemon": "0.1.0", "node": "node1"}
+    assert found == {"client": "0.3.0", "daemon": "0.1.0", "node": "node1"}
 
 
 def test_version_without_a_daemon(raftctl: Raftctl) -> None:
     result = raftctl("version")
-    assert (result.code, result.text) == (3, "raftctl  0.2.0\n")
+    assert (result.code, result.text) == (3, "raftctl  0.3.0\n")
     found = raftctl("version", "-o", "json")
-    assert json.loads(found.out) == {"client": "0.2.0", "daemon": None, "node": None}
-    assert raftctl("--version").text == "raftctl 0.2.0\n"
+    assert json.loads(found.out) == {"client": "0.3.0", "daemon": None, "node": None}
+    assert raftctl("--version").text == "raftctl 0.3.0\n"
 
 
 def test_reload_reports_success_or_a_missing_permission(

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from raftctl.elect import survey
-from raftctl.elect.candidates import BROKEN, HELD_SILENT, HELD_STOPPED, PART, UNFIT
 from raftctl.session import Session
+from raftd.workloads.services import BROKEN, HELD_SILENT, HELD_STOPPED, PART, UNFIT
 from tests.client.answers import base64
 from tests.raftctl import canned
 from tests.raftctl.conftest import Golden, Raftctl
@@ -97,6 +97,12 @@ def test_a_table_shows_who_runs_a_unit_and_who_is_next(raftctl: Raftctl, golden:
     assert (db["state"], db["next"]) == ("has failed (exit-code)", None)
 
 
+def test_a_standby_that_has_just_failed_is_named(raftctl, cluster):
+    cluster.units = {"app.service": [("node1", "runs"), ("node2", "has failed (signal)")]}
+    _, row, hint = raftctl("units").text.splitlines()
+    assert (row.split()[-1], hint) == ("nobody", "app.service on node2 has failed (signal)")
+
+
 def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.units = {}
     assert raftctl("units").text == "no service raftd-elect@UNIT runs on any host\n"
@@ -158,6 +164,15 @@ def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: C
     ]
     assert raftctl("undrain").text == "node1 may lead again\n"
     assert cluster.keys == {}
+
+
+def test_a_drain_names_a_unit_that_has_left_before_the_node_answers(raftctl, cluster, daemon):
+    def drain(_):
+        cluster.units["app.service"] = [("node2", "runs"), ("node1", "waits")]
+        return {"name": "node1"}
+
+    daemon.answers["Drain"] = drain
+    assert "app.service runs on node2" in raftctl("drain").text
 
 
 def test_an_undrain_writes_nothing_if_only_a_longer_name_is_drained(

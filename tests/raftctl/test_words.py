@@ -167,26 +167,15 @@ def _compare(shape: type, interface: str) -> None:
     assert optional == {name for name, hint in hints.items() if get_origin(hint) is NotRequired}
 
 
-def test_raftctl_imports_only_a_few_packages() -> None:
-    """Checks what may be imported at all. test_process.py checks what is imported when."""
-    allowed = {"raftctl", "raftd", "click", "rich"}
-    whole = ("raftd.client", "raftd.errors", "raftd.exposition", "raftd.quantities")
-    sources = Path(text.__file__).parent.rglob("*.py")
-    for source in sources:
+def test_raftctl_needs_no_library_but_click_and_rich() -> None:
+    """import-linter can only forbid the libraries that it is told of. test_process.py checks what
+    is imported when."""
+    imported = set()
+    for source in Path(text.__file__).parent.rglob("*.py"):
         for node in ast.walk(ast.parse(source.read_text())):
-            modules = [each.name for each in node.names] if isinstance(node, ast.Import) else []
-            for module in [node.module] if isinstance(node, ast.ImportFrom) else modules:
-                assert module.partition(".")[0] in allowed | sys.stdlib_module_names, source
-        for imported in re.findall(
-            r"^\s*from (raftd[\w.]*) import ([\w, ]*\w|\()", source.read_text(), re.MULTILINE
-        ):
-            assert imported[0].startswith(whole) or imported in {
-                ("raftd", "__version__"),
-                ("raftd", "quantities"),
-                ("raftd.config", "credentials, openssl"),
-                ("raftd.excerpt", "excerpt"),
-                ("raftd.storage", "backup"),
-                ("raftd.storage.backup", "Backup"),
-                ("raftd.storage.backup", "NoBackup"),
-                ("raftd.storage.backup", "Backup, NoBackup"),
-            }, source
+            if isinstance(node, ast.Import):
+                imported |= {each.name for each in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                imported.add(node.module)
+    packages = {module.partition(".")[0] for module in imported}
+    assert packages - sys.stdlib_module_names == {"raftctl", "raftd", "click", "rich"}

@@ -54,7 +54,9 @@ def test_certificates_are_valid_since_yesterday(tmp_path: Path) -> None:
         assert since < time.time() - 23 * 3600
 
 
-def test_existing_certificates_are_kept_unless_they_are_renewed(tmp_path: Path) -> None:
+def test_existing_certificates_are_kept_unless_they_are_renewed(
+    tmp_path: Path, monkeypatch
+) -> None:
     make(tmp_path, "node1")
     before = of(tmp_path, "node1").certificate
     assert f"{tmp_path}/node1.pem  exists; --renew" in make(tmp_path, "node1", "node2").output
@@ -65,8 +67,11 @@ def test_existing_certificates_are_kept_unless_they_are_renewed(tmp_path: Path) 
     renewed = of(tmp_path, "node1")
     assert renewed.authority == authority
     assert renewed.certificate != before
+    assert renewed.warning is None
+    later = time.time() + 7.6 * 86_400
+    monkeypatch.setattr(time, "time", lambda: later)
     assert renewed.warning is not None
-    assert re.search(r"node1.pem expires in (9|10) days: renew it", renewed.warning)
+    assert re.search(r"node1.pem: certificate expires in 2 days: renew it", renewed.warning)
 
 
 def test_an_authority_without_its_key_is_not_replaced(tmp_path: Path) -> None:
@@ -100,7 +105,8 @@ def test_the_files_reach_the_other_hosts_with_the_commands_that_it_prints(
     monkeypatch.setattr("raftd.config.places.SYSTEM_CONFIGURATION", other)
     monkeypatch.setattr("raftd.config.credentials.SERVICE_USER", pwd.getpwuid(os.geteuid()).pw_name)
     nodes = ["node1=localhost", "node2=192.0.2.2", "node3=2001:db8::3"]
-    CliRunner().invoke(cli, ["init", "--tls", *nodes])
+    made = CliRunner().invoke(cli, ["init", "--tls", *nodes])
+    assert made.exit_code == 0, made.output
     said = CliRunner().invoke(cli, ["certificates", "node1", "node2", "node3"]).output
     assert "This is a new certificate authority" in said
     commands = re.findall(r"^  tar .*\n    .*$", said, re.MULTILINE)

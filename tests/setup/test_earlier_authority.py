@@ -1,5 +1,7 @@
 """An authority of the first release has the name "ca", and no database."""
 
+import pytest
+
 from raftd.config import openssl
 from tests.certificates import ask, make, needs_openssl
 from tests.setup.test_revocation import copied, refusal
@@ -7,6 +9,7 @@ from tests.setup.test_revocation import copied, refusal
 pytestmark = needs_openssl
 
 
+@pytest.mark.long
 def test_it_renews_and_revokes_its_certificates(tmp_path):
     place = tmp_path / "tls"
     place.mkdir()

@@ -35,6 +35,8 @@ NO_LEASE = 1
 COMPLETE = "a watcher misses nothing"
 LATEST = 30.0
 """Seconds after which watchers have seen everything, when nothing is broken."""
+LOSE_RESULTS = ("trimmed", "its state differs", "was removed from the cluster")
+"""What may happen to a node after a transaction's change, and before its read."""
 
 
 class Accounts:
@@ -105,7 +107,11 @@ class Teller(_Client):
         else:
             outcome = await store.txn(self._choose(), caller=Caller(1), timeout=self._timeout)
             self._world.count("transfer" if outcome.succeeded else "transfer too late")
-            self._see(outcome.results[-1].items, outcome.revision, floor + 1)
+            why = outcome.results_lost or ""
+            if any(cause in why for cause in LOSE_RESULTS):
+                self._world.count("results lost")
+            else:
+                self._see(outcome.results[-1].items, outcome.revision, floor + 1)
 
     def _choose(self) -> Txn:
         """Between two accounts. One without money does not exist."""

@@ -8,7 +8,7 @@ nodes put out: their updates, messages and disks.
     leader append-only     a leader never takes back an entry of its log
     log matching           entries of one index and term are the same, and so is what precedes them
     commit rule            a leader commits by an entry of its own term (5.4.2) that a majority has
-                           on disk, and nobody but a leader commits first
+                           on disk; a follower commits first only what a leader has promised
     counts only what is durable   a node itself what it has saved, a leader what others have
     leader completeness    a new leader has everything that was committed in earlier terms
     state machine safety   nobody takes other entries for committed
@@ -278,7 +278,10 @@ class Checker:
         term = log.term(index)
         # Without a successor, a leader steps down in the step in which it commits its own removal.
         led = self.leaders.get(state.current_term) is process and must_go(state)
-        if (state.role is not Role.LEADER and not led) or term != state.current_term:
+        is_promised = state.promise >= (state.current_term, index)
+        if is_promised:
+            self._reached("follower commits first")
+        if not (state.role is Role.LEADER or led or is_promised) or term != state.current_term:
             raise Violation(
                 "commit rule",
                 f"{name}, {state.role.value} of term {state.current_term}, is the first to take"

@@ -13,7 +13,9 @@ from tests.simulation import (
     mutations,
     stories,
     stories_keys,
+    stories_majority,
     stories_pacing,
+    stories_promises,
     stories_store,
 )
 from tests.simulation.plan import plan
@@ -21,7 +23,14 @@ from tests.simulation.stage import play
 from tests.simulation.state_trace import StateTrace
 from tests.simulation.world import Result, World
 
-STORIES = stories.ALL | stories_keys.ALL | stories_pacing.ALL | stories_store.ALL
+STORIES = (
+    stories.ALL
+    | stories_keys.ALL
+    | stories_majority.ALL
+    | stories_pacing.ALL
+    | stories_promises.ALL
+    | stories_store.ALL
+)
 
 
 def main(arguments: Sequence[str]) -> int:

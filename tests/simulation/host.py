@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -54,6 +55,10 @@ class Host:
         self.disk_latency = disk_latency
         self.slow_disk = 0.0
         """Seconds that each call on the disk may take on top."""
+        self.stalls: Callable[[Callable[..., object]], bool] | None = None
+        """Says which calls on the disk do not end."""
+        self.differs = False
+        """Its node finds in each life that its state is not the cluster's."""
 
     @property
     def lease_clock(self) -> Clock:

@@ -177,6 +177,8 @@ class Locks:
         if not self.clients or plan.clock_error > 1:
             return
         end = self._world.now + plan.longest_lease + 1.0
+        if plan.lasting:  # the sessions of majority.py have a longer TTL
+            end += max(0.0, plan.least_ttl - plan.lease_ms / 1000) * (1 + plan.clock_error)
         while any(host.machine and host.machine.leases() for host in self._world.insiders()):
             if self._world.now > end:
                 raise Violation("dead leases end", "nobody keeps a lease alive, and it goes on")

@@ -16,6 +16,7 @@ from random import Random
 
 from raftd.state_machine import answers, formats
 from raftd.state_machine.content_hash import content_hash
+from raftd.state_machine.kv import history
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.files import Files
@@ -61,6 +62,10 @@ class Machine:
         """How many there are."""
         (count,) = self._cursor.execute("SELECT count(*) FROM leases").fetchone()
         return int(count)
+
+    def trimmed(self) -> int:
+        """The revision up to which the history is forgotten."""
+        return history.trimmed(self._cursor)
 
     # ---- entries and queries
 

@@ -15,7 +15,7 @@ from raftd.raft import (
 )
 from raftd.raft.messages import RequestVoteResponse
 from raftd.raft.progress import Progress
-from raftd.raft.state import HardState, PendingRead, Role, State, Transfer
+from raftd.raft.state import NO_ROUND, HardState, PendingRead, Role, State, Transfer
 from raftd.raft.update import ReadReady
 from tests.simulation import stories
 from tests.simulation.mutations import mutation
@@ -136,7 +136,7 @@ def leader_does_not_step_down(patches: Patches) -> None:
 
 @mutation("a read does not wait for the no-op of the leader's term (thesis 6.4)")
 def no_no_op_before_read_index(patches: Patches) -> None:
-    def ask(state: State, ticket: int) -> None:
+    def ask(state: State, ticket: int, *_: object) -> None:
         state.reads.append(PendingRead(ticket, state.commit_index))
 
     patches.set(read_index, "ask", ask)
@@ -144,7 +144,7 @@ def no_no_op_before_read_index(patches: Patches) -> None:
 
 @mutation("a read is answered without asking a majority", "old leader")
 def stale_read_after_partition(patches: Patches) -> None:
-    patches.set(read_index, "_acknowledged", lambda state, required_id: True)
+    patches.set(read_index, "_acknowledged", lambda state, read: True)
 
 
 @mutation("an answer to a request sent before the read confirms it", "old leader")
@@ -152,7 +152,7 @@ def read_confirmed_by_old_answers(patches: Patches) -> None:
     def send_round(state: State, now: float) -> None:
         original(state, now)
         for read in state.reads:
-            if read.required_id is not None:
+            if read.required_id != NO_ROUND:
                 read.required_id = max(1, read.required_id - 20 * len(state.progress))
 
     original = patches.set(read_index, "send_round", send_round)
@@ -172,7 +172,7 @@ def read_index_one_too_low(patches: Patches) -> None:
 
 @mutation("any member that has ever answered confirms a read", "partitions")
 def lease_never_ends(patches: Patches) -> None:
-    def acknowledged(state: State, required_id: int) -> bool:
+    def acknowledged(state: State, read: PendingRead) -> bool:
         def agrees(name: str) -> bool:
             progress: Progress | None = state.progress.get(name)
             return name == state.name or (progress is not None and progress.acknowledged_id > 0)

@@ -8,7 +8,7 @@ from raftd.api.intervals import Intervals
 from raftd.api.own_writes import OwnWrites
 from raftd.api.watches import Watch
 from raftd.state_machine.kv import compaction, guards, intervals, selecting, transacting
-from raftd.state_machine.kv.commands import LeaseRevoke, Remove
+from raftd.state_machine.kv.commands import MAX_CHANGES, MAX_WIDE_CHANGES, LeaseRevoke, Remove
 from tests.simulation import stories_store as stories
 from tests.simulation.mutations import mutation
 
@@ -100,3 +100,17 @@ def unguarded_interval(patches):
 @mutation("a revocation passes no guard", story=stories.others_reach_for_roots_lock)
 def unguarded_revocation(patches):
     _unguarded(patches, LeaseRevoke)
+
+
+@mutation(
+    "the guard looks only at the first keys of a large deletion", story=stories.a_folder_is_deleted
+)
+def guard_ends_early(patches):
+    patches.set(guards, "most_changes", lambda _: MAX_CHANGES)
+
+
+@mutation(
+    "the released transaction deletes as much as the new one", story=stories.a_folder_is_deleted
+)
+def released_deletion_grows(patches):
+    patches.set(transacting, "most_changes", lambda _: MAX_WIDE_CHANGES)

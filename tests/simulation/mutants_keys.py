@@ -38,7 +38,10 @@ def key_shown_after_a_majority(patches):
 
 @mutation("a renewal does not wait for tokens", story=stories.renewal_while_a_token_is_open)
 def key_renewed_under_a_token(patches):
-    patches.set(Renewal, "_open_token", lambda self: None)
+    async def none(self):
+        return None
+
+    patches.set(Renewal, "_open_token", none)
 
 
 @mutation("a new key is only in memory", story=stories.power_loss_after_each_step_of_a_renewal)

@@ -36,7 +36,7 @@ from tests.simulation.patches import Patches
 
 @mutation("a keep-alive is answered without asking a majority", story=stories.sleeping_leader)
 def keep_alive_without_a_round(patches: Patches) -> None:
-    async def ask(self: Leases, timeout_ms: int) -> int:
+    async def ask(self: Leases, *_: object, **__: object) -> int:
         await trio.lowlevel.checkpoint()
         return self._state.commit_index
 
@@ -45,7 +45,7 @@ def keep_alive_without_a_round(patches: Patches) -> None:
 
 @mutation("a keep-alive is answered because of earlier answers", story=stories.sleeping_leader)
 def keep_alive_by_earlier_answers(patches: Patches) -> None:
-    async def ask(self: Leases, timeout_ms: int) -> int:
+    async def ask(self: Leases, *_: object, **__: object) -> int:
         await trio.lowlevel.checkpoint()
         if not self._core.raft.has_quorum():
             raise NoQuorum("nobody answers")
@@ -56,10 +56,12 @@ def keep_alive_by_earlier_answers(patches: Patches) -> None:
 
 @mutation("a leader says `gone` without asking a majority", story=stories.lease_of_the_next_leader)
 def gone_without_a_round(patches: Patches) -> None:
-    async def confirm(self: Leases, times: LeaseTimes, request: KeepAliveRequest) -> Any:
+    async def confirm(
+        self: Leases, times: LeaseTimes, request: KeepAliveRequest, sender: str
+    ) -> Any:
         if not (await self._find(request.ids)).leases:
             return KeepAliveResponse(request.ids, ())
-        return await original(self, times, request)
+        return await original(self, times, request, sender)
 
     original = patches.set(Leases, "_confirm", confirm)
 
@@ -82,11 +84,11 @@ def long_leases_in_memory(patches: Patches) -> None:
     story=stories.end_in_the_log_of_an_old_leader,
 )
 def keep_alive_before_the_first_entry(patches: Patches) -> None:
-    async def keep_alive(self: Leases, request: KeepAliveRequest) -> KeepAliveResponse:
+    async def keep_alive(self: Leases, request: KeepAliveRequest, sender: str) -> KeepAliveResponse:
         times = self._count()
         if times is None:
             raise NoQuorum("it does not lead")
-        return await self._confirm(times, request)
+        return await self._confirm(times, request, sender)
 
     def count(self: Leases) -> LeaseTimes | None:
         if self._state.role is not LEADER:

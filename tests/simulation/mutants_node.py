@@ -16,7 +16,8 @@ from raftd.node.core import Core
 from raftd.node.loop import Loop
 from raftd.node.peers.admission import Admission, NotAdmitted
 from raftd.node.peers.exchange import Exchange
-from raftd.node.requests import writes
+from raftd.node.requests import batches
+from raftd.node.requests.batches import Batches
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -210,16 +211,16 @@ def unknown_write_is_sent_again(patches: Patches) -> None:
         original(*args, **kwargs).when_done(answered)
         return answer
 
-    original = patches.set(writes, "ask", ask)
+    original = patches.set(batches, "ask", ask)
 
 
 @mutation("a refusal counts although the leader was asked before", "elections")
 def late_refusal_counts(patches: Patches) -> None:
-    def answered(self: Writes, *args: Any) -> None:
-        forwarded, _, answer = args
-        original(self, forwarded, False, answer)
+    def answered(self: Batches, batch: Any, answer: Promise[Any]) -> None:
+        batch.is_uncertain = False
+        original(self, batch, answer)
 
-    original = patches.set(Writes, "_answered", answered)
+    original = patches.set(Batches, "_answered", answered)
 
 
 @mutation("a leader accepts a batch of an older term", "elections")
@@ -230,7 +231,8 @@ def batch_of_an_older_term_is_accepted(patches: Patches) -> None:
 @mutation("a leader does not remember the last batch of a node", "elections")
 def last_batch_is_forgotten(patches: Patches) -> None:
     def handle(self: Forwarding, sender: str, request: ForwardRequest) -> Promise[Any]:
-        self._last.pop(sender, None)
+        if sender in self._senders:
+            self._senders[sender].number = request.number - 1
         answer: Promise[Any] = original(self, sender, request)
         return answer
 

@@ -42,5 +42,5 @@ def preferred_follower_is_not_asked(patches):
     original = patches.set(
         read_index,
         "_acknowledged",
-        lambda state, required: bool(state.pacing.for_reads) or original(state, required),
+        lambda state, read: bool(state.pacing.for_reads) or original(state, read),
     )

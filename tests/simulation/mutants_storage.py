@@ -126,7 +126,7 @@ def torn_tail_is_damage(patches: Patches) -> None:
     patches.set(Scan, "_broken_frame", broken)
 
 
-@mutation("damage at the end of the log is taken for a torn write")
+@mutation("damage at the end of the log is taken for a torn write", "rot")
 def damage_is_taken_for_a_torn_write(patches: Patches) -> None:
     def broken(self: Scan, position: int, stop: int, zeros: int, indexes: tuple[int, int]) -> None:
         original(self, position, stop, -1, indexes)

@@ -90,9 +90,11 @@ def every() -> list[Mutation]:
         mutants_keys,  # noqa: F401
         mutants_leases,  # noqa: F401
         mutants_log,  # noqa: F401
+        mutants_majority,  # noqa: F401
         mutants_members,  # noqa: F401
         mutants_node,  # noqa: F401
         mutants_pacing,  # noqa: F401
+        mutants_promises,  # noqa: F401
         mutants_storage,  # noqa: F401
         mutants_store,  # noqa: F401
     )

@@ -37,12 +37,13 @@ Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
 class Call:
     """One request under way."""
 
-    __slots__ = ("answer", "request", "sender", "shown", "timer", "to")
+    __slots__ = ("answer", "is_bulk", "request", "sender", "shown", "timer", "to")
 
     def __init__(self, sender: Process, to: str, request: bytes) -> None:
         self.sender = sender
         self.shown = sender.port.shown
         self.to = to
+        self.is_bulk = False
         self.request = request
         self.answer: Promise[bytes] = Promise()
         self.timer = Timer(bool)
@@ -85,8 +86,8 @@ class Port:
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
     ) -> Promise[bytes]:
-        del bulk
         call = Call(self._process, peer, request)
+        call.is_bulk = bulk and b"forward?" not in request
         if peer not in self._peers:
             call.fail(f"no address of {peer} is known", sent=False)
             return call.answer
@@ -121,6 +122,9 @@ class Port:
     def trouble_with(self, name: str) -> str | None:
         del name
         return None
+
+    def caller(self) -> str:
+        return "192.0.2.4"
 
     def refuse_revoked(self, revoked: str) -> None:
         """Nobody revokes certificates."""
@@ -172,6 +176,10 @@ class Network:
         self._long_delays = plan.long_delays
         self._timeout = plan.settings.election_timeout[1]
         self.cut: set[tuple[str, str]] = set()
+        self.blocked: set[tuple[str, str]] = set()
+        """(from, to) pairs where a firewall drops requests, but not answers."""
+        self.starved: set[str] = set()
+        """Hosts that get only small messages: none with entries or a part of a snapshot."""
         self.detour: Callable[[object], float] | None = None
         """How many seconds longer a message takes. With math.inf, it is lost."""
         self._arrivals: dict[tuple[str, str], float] = {}
@@ -183,6 +191,8 @@ class Network:
         """From now on no message is lost or overtakes another. Whoever still waits for one that was
         lost is told, as TCP does."""
         self.cut.clear()
+        self.blocked.clear()
+        self.starved.clear()
         self.detour = None
         self.drop = self.duplicate = self.delay = self.late_votes = 0.0
         for process in self._world.up:
@@ -191,6 +201,8 @@ class Network:
     def request(self, call: Call) -> None:
         """Bring it to whoever has that name."""
         source = call.sender.name
+        if (source, call.to) in self.blocked or (call.to in self.starved and call.is_bulk):
+            return
         self._carry(source, call.to, self._arrive, call, late=self._lateness(call.request))
         if b"forward?" in call.request:
             self._look_at_commands(codec.decode(call.request).message)
@@ -208,6 +220,8 @@ class Network:
             if batch in self._batches:
                 self._world.count("batch forwarded again")
             self._batches.add(batch)
+            if message.after:
+                self._world.count("batches overlap")
 
     def _arrive(self, call: Call) -> None:
         host = self._world.nodes.get(call.to)

@@ -6,6 +6,7 @@ with all of them at once never gets far enough into any.
 
 from __future__ import annotations
 
+import math
 from random import Random
 from types import ModuleType
 
@@ -100,6 +101,11 @@ class Plan(msgspec.Struct, frozen=True):
     tls: str = ""
     """How a cluster with TLS begins: all have their "own" keys, n1 has made "tokens" for the
     others, or all have certificates from an "authority"."""
+    lasting: bool = False
+    """Whether the faults end only on a majority at first: see majority.py."""
+    priorities: dict[str, int] = {}
+    clone: bool = False
+    """Whether a copy of a member starts at the end: see clones.py."""
 
     def address(self, name: str, port: int = 1) -> str:
         return f"{'tls+' if self.tls else ''}tcp://{name}:{port}"
@@ -108,13 +114,13 @@ class Plan(msgspec.Struct, frozen=True):
     def names(self) -> tuple[str, ...]:
         return tuple(f"n{number + 1}" for number in range(self.nodes))
 
-    @property
-    def node_settings(self) -> NodeSettings:
+    def node_settings(self, name: str) -> NodeSettings:
         return NodeSettings(
             self.settings,
             snapshot_log_bytes=self.snapshot_log_bytes,
             log_tail_bytes=self.log_tail_bytes,
             check_interval=self.check_interval,
+            priority=self.priorities.get(name, 1),
         )
 
     @property
@@ -179,6 +185,24 @@ class Plan(msgspec.Struct, frozen=True):
         """
         return 25.0 * self.settings.election_timeout[1] + 10.0
 
+    @property
+    def serving(self) -> float:
+        """Virtual seconds within which a healthy majority serves. It may have to catch up first,
+        and a leader has to notice that it is the broken one."""
+        return 15.0 * self.settings.election_timeout[1] + 5.0
+
+    @property
+    def least_ttl(self) -> int:
+        """Seconds."""
+        return math.ceil(3 * self.settings.election_timeout[1] + 1)
+
+    @property
+    def handing_on(self) -> float:
+        """Virtual seconds within which a broken waiter loses its place: one TTL until its node
+        stops renewing, and what the leader makes of another, after a change of leader."""
+        by_leader = self.least_ttl * (1 + self.clock_error if self.lockers else 1.01) + 3.0
+        return self.least_ttl + by_leader + self.serving
+
 
 THEMES: dict[str, dict[str, float]] = {
     "": {},
@@ -238,7 +262,10 @@ def plan(seed: int) -> Plan:
         in_place=random.choice((0, 2, 256)),
         batch_bytes=random.choice((1, 300, 1 << 18)),
         most_calls=random.choice((8, 64)),
+        clone=seed % 4 == 0 and "bit rot" not in rates,
     )
+    if seed % 4 == 1:
+        chosen = _with_lasting_faults(chosen)
     if seed % 16 == 14:
         return _with_keys(chosen)
     if seed % 3 == 1:
@@ -246,6 +273,16 @@ def plan(seed: int) -> Plan:
     if Random(f"watch {seed}").randrange(3) == 1:
         return msgspec.structs.replace(chosen, clients=2, watchers=3)
     return chosen
+
+
+def _with_lasting_faults(plan: Plan) -> Plan:
+    """Every fourth seed ends with a broken minority. Nobody is lost for good before that."""
+    random = Random(f"lasting {plan.seed}")
+    rates = {kind: rate for kind, rate in plan.rates.items() if kind != "bit rot"}
+    priorities = {name: random.choice((0, 1, 1, 2)) for name in plan.names}
+    return msgspec.structs.replace(
+        plan, lasting=True, rates=rates, priorities=priorities, duration=plan.duration / 2
+    )
 
 
 def _with_keys(plan: Plan) -> Plan:

@@ -122,19 +122,24 @@ class Process:
                         self.disk,
                         self.machine,
                         self.port,
-                        world.plan.node_settings,
+                        world.plan.node_settings(self.name),
                         dice=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
                         wall_clock=lambda: NOON + world.now + self.host.wall_offset,
                         keys=self.host.keys,
                         state_trace=world.state_trace,
                     )
                     self._watch()
+                    if self.host.differs:
+                        self.distrust()
                     await self.node.run()
         except* (Exception, Crashed) as group:
             error = group
         self.host.is_unwinding = False
+        self._ended(error)
+
+    def _ended(self, error: BaseException | None) -> None:
         if not self.is_dead:
-            world.hosts.ended(self, error)
+            self.world.hosts.ended(self, error)
 
     def _watch(self) -> None:
         """Look at every update of the algorithm, and at every message that leaves."""
@@ -212,6 +217,18 @@ class Process:
         """The same for what the node does in a task. Any exception is the answer."""
         task = partial(function, *args, **kwargs)
         return self.ask(lambda: self.scheduler.in_task(task, failures=(Exception,)))
+
+    def distrust(self) -> None:
+        self.node.core.health.distrust_state("its state differs")
+
+    def trust(self) -> None:
+        """Nothing was really wrong with the state, so it only has to catch up."""
+        self.node.core.health.trust_state()
+        self.node.applier._work()
+
+    def stall_state(self) -> None:
+        """The next entry takes long, so it goes to a thread."""
+        self.node.applier._pace.slow_index = self.applied_index + 1
 
     def stop(self) -> None:
         """As SIGSTOP does."""

@@ -54,6 +54,16 @@ PLAN = Plan(
     batch_bytes=1 << 18,
     most_calls=64,
 )
+FAST = msgspec.structs.replace(
+    PLAN,
+    settings=Settings(),
+    latency=0.0001,
+    disk_latency=0.0002,
+    tick=0.0001,
+    segment_bytes=1 << 16,
+    snapshot_log_bytes=1 << 20,
+)
+"""For stories about speed: a quick network, quick disks, and no snapshots meanwhile."""
 PLANS: dict[Story, Plan] = {}
 """Of the stories that need other timeouts or delays."""
 
@@ -62,6 +72,8 @@ def play(story: Story, seed: int = 0) -> World:
     """Return a world whose `run` plays the story. The seed chooses the leader and the delays."""
     plan = PLANS.get(story, PLAN)
     world = World(msgspec.structs.replace(plan, seed=seed, tls=getattr(story, "tls", "")))
+    for host in world.nodes.values():
+        host.boot_clock = copy(host.clock)
     world.script = partial(story, Stage(world))
     return world
 
@@ -70,8 +82,7 @@ class Stage:
     def __init__(self, world: World) -> None:
         self.world = world
         self._locks = world.locks
-        for host in world.nodes.values():
-            host.boot_clock = copy(host.clock)
+        self._open: dict[Session, tuple[Process, bytes, trio.Event]] = {}
 
     async def until(self, condition: Callable[[], object]) -> None:
         with trio.fail_after(PLAN.duration):
@@ -156,9 +167,10 @@ class Stage:
     async def session(
         self, process: Process, *, resume: int | None = None, lock: bytes = b"", ttl: int = 15
     ) -> Session:
-        """Its client never hangs up. Raises CallFailed."""
+        """Its client hangs up only at `release`. Raises CallFailed."""
         node, leases = process.node, self._locks.leases(process)
         opened: Promise[Session] = Promise()
+        released = trio.Event()
 
         async def connect() -> None:
             locks = Locks(node, Store(node), Watches(node))
@@ -167,15 +179,33 @@ class Stage:
                 resume=resume,
                 ttl_ms=ttl * 1000,
                 timeout=TIMEOUT,
-                has_left=lambda: False,
+                has_left=released.is_set,
             ) as session:
                 self._locks.promise(process, session.held)
+                self._open[session] = process, lock, released
                 opened.set(session)
                 with locks.queue(lock, session, b"", caller=Caller(1)) if lock else nullcontext():
-                    await trio.sleep_forever()
+                    await released.wait()
+                self._locks.give_back(session.id)
 
         process.order(connect).when_done(opened.follow)
         return await opened
+
+    def release(self, session: Session) -> None:
+        self._open.pop(session)[2].set()
+
+    def release_all(self) -> None:
+        for session in [*self._open]:
+            self.release(session)
+
+    def holders(self, name: bytes) -> list[Session]:
+        """The sessions that were told that they have this lock."""
+        queued = [session for session, (_, lock, _) in self._open.items() if lock == name]
+        return [session for session in queued if session.place and not session.place.before]
+
+    def is_served(self, session: Session) -> bool:
+        """Whether the process in which it began still runs."""
+        return not self._open[session][0].is_dead
 
     async def revoke(self, process: Process, lease: int) -> None:
         self._locks.give_back(lease)

@@ -3,29 +3,18 @@
 from contextlib import suppress
 from functools import partial
 
-import msgspec
 import trio
 
 from raftd.errors import NoQuorum
-from raftd.raft.state import Settings
 from raftd.state_machine.kv.commands import Get, Put, encode
-from tests.simulation.stage import PLAN, PLANS, TIMEOUT
+from tests.simulation.stage import FAST, PLANS, TIMEOUT
 from tests.simulation.violation import Violation
 
 ALL = {}
-_FAST = msgspec.structs.replace(
-    PLAN,
-    settings=Settings(),
-    latency=0.0001,
-    disk_latency=0.0002,
-    tick=0.0001,
-    segment_bytes=1 << 16,
-    snapshot_log_bytes=1 << 20,
-)
 
 
 def story(function):
-    ALL[function.__name__.replace("_", "-")], PLANS[function] = function, _FAST
+    ALL[function.__name__.replace("_", "-")], PLANS[function] = function, FAST
     return function
 
 

@@ -1,13 +1,18 @@
 """Stories about the store: guards, chosen ids of leases, and watchers. See stories.py."""
 
+from contextlib import suppress
+
 import trio
 
 from raftd.api.access import Caller
+from raftd.api.intervals import Intervals
 from raftd.api.store import Store
 from raftd.api.watches import PROGRESS_INTERVAL, Watches
-from raftd.errors import Busy
+from raftd.errors import Busy, NotPermitted, Refused
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import (
+    MAX_CHANGES,
+    MAX_OPERATIONS,
     Delete,
     DeletePrefix,
     LeaseGrant,
@@ -25,9 +30,9 @@ from tests.simulation.violation import Violation
 ROOT, USER = Caller(0), Caller(54_321)
 
 
-async def _upgraded(stage):
+async def _upgraded(stage, level=features.RELEASE_0_2):
     nodes = await stage.nodes()
-    await stage.until(lambda: all(n.node.feature_level >= features.RELEASE_0_2 for n in nodes))
+    await stage.until(lambda: all(n.node.feature_level >= level for n in nodes))
     return nodes
 
 
@@ -53,6 +58,34 @@ async def others_reach_for_roots_lock(stage):
         if item is None or item.value != b"root":
             raise Violation("guards hold", f"after {command}, root's key is {item}")
         await _propose(leader, LeaseRevoke((999,)), ROOT)
+
+
+async def a_folder_is_deleted(stage):
+    """It has one key more than the released command deletes. First that is root's lock."""
+    leader, follower, _ = await _upgraded(stage, features.RELEASE_0_3)
+    for first in range(0, MAX_CHANGES, MAX_OPERATIONS):
+        puts = tuple(Put(b"f/%d" % (first + n), b"") for n in range(MAX_OPERATIONS))
+        await _propose(leader, Txn((), puts), ROOT)
+    last, folder = key_of(b"f/lock", 999), Transaction((), (Remove(b"f/", b"f0"),))
+
+    async def delete(process):
+        store = Store(process.node)
+        intervals = Intervals(process.node, store, Watches(process.node))
+        with suppress(NotPermitted, Refused):
+            await intervals.transact(folder, caller=CALLER, timeout=TIMEOUT)
+
+    await _propose(leader, LeaseGrant(60_000, 999), ROOT)
+    await _propose(leader, Put(last, b"root", 999), ROOT)
+    await follower.order(delete, follower)
+    if await leader.order(_get, leader, last) is None:
+        raise Violation("guards hold", "a large deletion has removed root's lock")
+    await _propose(leader, Put(last, b""), ROOT)
+    await _propose(follower, folder, CALLER)
+    if await leader.order(_get, leader, last) is None:
+        raise Violation("released commands keep their results", "one has deleted too many keys")
+    await follower.order(delete, follower)
+    if await leader.order(_get, leader, last) is not None:
+        raise Violation("a folder is deleted whole", "its last key is left")
 
 
 async def _get(process, key):
@@ -126,6 +159,7 @@ ALL = {
     story.__name__.replace("_", "-"): story
     for story in (
         others_reach_for_roots_lock,
+        a_folder_is_deleted,
         id_of_an_ended_session,
         change_at_the_end_of_a_wait,
         changes_cannot_be_read,

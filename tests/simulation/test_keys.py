@@ -24,6 +24,7 @@ from tests.varlink.fake_node import FakeNode
 
 
 @pytest.mark.parametrize("name", stories_keys.ALL)
+@pytest.mark.long
 def test_stories(name):
     result = play(stories_keys.ALL[name]).run()
     assert not result.property, f"{result.property}: {result.text}"

@@ -21,7 +21,9 @@ BATCH = 5
 BATCHES = 7
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize(
+    "batch", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, BATCHES))]
+)
 def test_seeds(batch: int) -> None:
     """Everything that may happen to a cluster, and what must hold at every step (see checker.py).
 
@@ -34,12 +36,14 @@ def test_seeds(batch: int) -> None:
         assert not result.property, one_line(result)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", stories.ALL)
 def test_stories(name: str) -> None:
     result = play(stories.ALL[name]).run()
     assert not result.property, f"{result.property}: {result.text}"
 
 
+@pytest.mark.long
 def test_every_kind_of_fault_has_happened() -> None:
     """In the seeds above: else they test less than they say."""
     faults = Counter()
@@ -52,12 +56,15 @@ def test_every_kind_of_fault_has_happened() -> None:
         "two leaders at once",
         "snapshot installed",
         "batch forwarded again",
+        "batches overlap",
+        "follower commits first",
         "command in another entry again",
         "outcome found in the log",
     ):
         assert faults[situation], f"no seed comes to: {situation}"
 
 
+@pytest.mark.long
 def test_the_same_seed_is_the_same_run() -> None:
     """Also in another interpreter, with another order of sets."""
     seeds = (1001, 1002, 1003)
@@ -89,6 +96,7 @@ def test_a_failure_tells_its_seed_and_its_story(capsys: pytest.CaptureFixture[st
     assert "leads term " in story
 
 
+@pytest.mark.long
 def test_a_mutation_leaves_nothing_behind() -> None:
     clean = World(plan(3)).run().digest
     for bug in mutations.every():

@@ -99,10 +99,14 @@ class SimulatedScheduler(Scheduler):
         promise: Promise[T] = Work()
         job = _Job(promise, function, args)
         self._jobs[job] = None
-        if process.host.random.random() < 0.5:
+        if not self._stalls(job) and process.host.random.random() < 0.5:
             self._do(job)
         process.world.after(process.host.disk_time(), self._finish, job)
         return promise
+
+    def _stalls(self, job: _Job) -> bool:
+        stalls = self._process.host.stalls
+        return stalls is not None and stalls(job.function)
 
     def _do(self, job: _Job) -> None:
         try:
@@ -116,7 +120,7 @@ class SimulatedScheduler(Scheduler):
         process = self._process
         if process.is_dead or job not in self._jobs:
             return
-        if process.is_stopped:
+        if process.is_stopped or self._stalls(job):
             process.world.after(0.1, self._finish, job)
             return
         try:

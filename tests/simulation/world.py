@@ -15,12 +15,14 @@ from typing import Any
 import msgspec
 import trio
 
+from raftd.state_machine import features
 from tests.history import Operation
 from tests.linearizability import Undecided, check
 from tests.simulation import virtual_time
 from tests.simulation.accounts import Accounts
 from tests.simulation.checker import Checker
 from tests.simulation.clients import Client
+from tests.simulation.clones import boot_clone
 from tests.simulation.host import Host
 from tests.simulation.hosts import Hosts
 from tests.simulation.keys import Keys
@@ -146,7 +148,7 @@ class World:
         with self._telling(), Patches() as patches:
             for module, name, value in self.plan.constants:
                 patches.set(module, name, value)
-            end = self.plan.duration + 2 * self.plan.liveness + 60
+            end = self.plan.duration + 2 * self.plan.liveness + (500 if self.plan.lasting else 60)
             try:
                 virtual_time.run(self.plan.seed, end, self._run)
             except virtual_time.Endless as error:
@@ -211,20 +213,35 @@ class World:
             await trio.sleep(0.05)
         self.nemesis.start()
         await self.script()
-        self._heal()
+        self.heal()
         if plan.tls:
             await self.keys.demand_election()
-            self._heal()
+            self.heal()
+        if plan.lasting:
+            from tests.simulation.majority import Majority  # noqa: PLC0415 - it imports this
+
+            await Majority(self).check()
         await trio.sleep(plan.settings.election_timeout[1])
+        self.stop_clients()
+        await settle(self)
+        await self.locks.settle()
+        await self.accounts.settle()
+        if plan.clone:
+            await self._clone_one()
+
+    async def _clone_one(self) -> None:
+        """Only a node that has applied feature level 3 asks."""
+        original = self.random.choice(self.up)
+        if original.node.feature_level >= features.RELEASE_0_3 and not original.host.excluded:
+            await boot_clone(self, original)
+
+    def stop_clients(self) -> None:
         for client in self.clients:
             client.stopped = True
         self.locks.stop()
         self.accounts.stop()
-        await settle(self)
-        await self.locks.settle()
-        await self.accounts.settle()
 
-    def _heal(self) -> None:
+    def heal(self) -> None:
         """No fault from here on; what they broke is repaired by whoever runs the cluster."""
         self.say("---- the faults stop")
         self.healed = True

@@ -397,6 +397,7 @@ def test_closing_during_a_snapshot(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.long
 def test_readers_meet_either_state_while_it_is_restored(tmp_path: Path, snapshot: Path) -> None:
     store = SqliteState(tmp_path / "state")
     fill(store, 300)

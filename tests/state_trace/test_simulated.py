@@ -57,6 +57,7 @@ def test_the_specification_allows_the_whole_trace() -> None:
     assert counts["InitState"] > sum(plan(seed).nodes for seed in SEEDS), "some have started again"
 
 
+@pytest.mark.long
 def test_a_trace_does_not_change_the_run() -> None:
     assert World(plan(3)).run().digest == World(plan(3), state_trace=StateTrace()).run().digest
 

@@ -16,6 +16,11 @@ def module(*names):
     )
 
 
+def optional(name):
+    """None if the tree is of a release before that module. Its facts are then missing."""
+    return import_module(name) if Path(name.replace(".", "/") + ".py").exists() else None
+
+
 def commands(command, name):
     yield name
     arguments = [each for each in command.params if isinstance(each, click.Argument)]
@@ -41,6 +46,9 @@ def settings():
     checks = module("raftd.config.settings", "raftd.settings")
     for prefix, table in (("", checks.SETTINGS), ("tls.", checks.TLS), ("limits.", checks.LIMITS)):
         yield from (f"setting {prefix}{name}" for name in table)
+    for table in ("etcd", "metrics"):
+        if port := optional(f"raftd.config.{table}"):
+            yield from (f"setting {table}.{name}" for name in port.CHECKS)
     levels = module("raftd.journal.levels", "raftd.logs")
     yield from (f"log level {name}" for name in levels.LEVELS)
     for name in (*levels.MODULES, *getattr(levels, "EARLIER_MODULES", ())):
@@ -62,6 +70,19 @@ def system():
     for file in Path("debian").iterdir():  # named as dh_installsystemd(1) expects
         if unit := re.fullmatch(r"raftd(@?)(?:\.(.+))?\.(service|timer|target|socket)", file.name):
             yield f"unit {unit[2] or 'raftd'}{unit[1]}.{unit[3]}"
+
+
+def names():
+    """What alerts, scripts and etcd's clients look for."""
+    if findings := optional("raftd.findings"):
+        yield from (f"finding {code}" for code in findings.CODES)
+        yield from (f"failure {code}" for code in import_module("raftd.errors").Code)
+    if families := optional("raftd.api.metrics.families"):
+        yield from (f"metric raftd_{name}" for name in families.HELP)
+    if methods := optional("raftd.etcd.methods"):
+        for each in methods.METHODS:
+            yield f"etcd {methods.grpc_path(each)}"
+            yield from (f"etcd /v3/{path}" for path in each.paths.split())
 
 
 def interfaces():
@@ -146,4 +167,4 @@ def parameters(function, name):
 if __name__ == "__main__":
     print(*commands(import_module("raftd.cli").cli, "command raftd"), sep="\n")
     print(*commands(import_module("raftctl.cli").root, "command raftctl"), sep="\n")
-    print(*settings(), *system(), *interfaces(), *library(), sep="\n")
+    print(*settings(), *system(), *names(), *interfaces(), *library(), sep="\n")

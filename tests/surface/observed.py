@@ -4,6 +4,7 @@ of commands, one fact on each line. A command that the tree does not have gives 
 import io
 import json
 import os
+import re
 import shlex
 import socket
 import subprocess
@@ -13,6 +14,8 @@ import time
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from importlib import import_module
 from pathlib import Path
+
+from click.testing import CliRunner
 
 from raftctl.cli import main
 
@@ -32,11 +35,20 @@ members add node2 {other} --learner --dry-run; version; reload
 HOSTS = """
 once job --every 1h; once job --every 60min; jobs; jobs ended; jobs none
 locks; locks check held {token}; locks check held 1; units; units move app node1
+units resume app; units hold none; units show app
 kv put raftd/reboot '{{"node":"node1","boot":"b","drained":false}}'; reboot --status
 locks break held --reason why
 """
+OBSERVING = """
+doctor; events; explain; explain 1; explain 99; explain none; top -n 1; metrics --file metrics.prom
+clients key app; clients add app app.pem --write a/ --read b/; clients; clients remove none
+clients remove app
+"""
+TOKENS = """
+members token node2; members token none; members add node3 {other}; members renew; clients ca
+"""
 LAST = "members add node2 {other} --learner; members remove node2; drain"
-VARYING = {"warnings", "problem", "leftovers"}
+VARYING = {"warnings", "problem", "leftovers", "event_loop_p99_ms"}
 """What these hold depends on the load of the machine."""
 
 
@@ -91,6 +103,14 @@ def whole(call):
 
 def hosts():
     whole("raftctl --timeout 30 once ended --every 1h -- false")
+    run(OBSERVING)
+    if Path("metrics.prom").exists():
+        for line in Path("metrics.prom").read_text().splitlines():
+            if line.startswith("# TYPE"):
+                print(f"metric {line.removeprefix('# TYPE ')}")
+            elif not line.startswith("#"):
+                for label in re.findall(r'[{,](\w+)="', line):
+                    print(f"metric {line.partition('{')[0]} label {label}")
     with process("raftctl --timeout 30 -o json kv watch a --from 1") as watch:
         report("raftctl kv watch", watch.stdout.readline())
     with import_module("raftd.client").Client(timeout=30) as client, client.lease(600) as lease:
@@ -108,11 +128,52 @@ def address(stack):
     return f"tcp://127.0.0.1:{reserved.getsockname()[1]}"
 
 
+def raftd(call, *words, text=""):
+    """Returns its JSON. The configuration files are in the working directory."""
+    import_module("raftd.config.places").configuration_directory = Path.cwd
+    cli = import_module("raftd.cli").cli
+    done = CliRunner().invoke(cli, [*call.split(), "-o", "json", *words], input=text)
+    print(f"run raftd {call} -> status {done.exit_code}")
+    answer = json.loads(done.stdout)
+    report(f"raftd {call}", done.stdout)
+    return answer
+
+
+def tokens(stack):
+    """A second cluster, whose members have their own keys."""
+    top = Path.cwd()
+    own, second, third, etcd = (address(stack).removeprefix("tcp://") for _ in range(4))
+    for name in ("node1", "node2"):
+        Path(f"{name}.toml").write_text(
+            f'data_dir = "{top}/{name}"\nsocket = "{top}/socket"\nlog = "error"\n'
+            f'[etcd]\nlisten = "https://{etcd}"\n'
+        )
+    raftd("init --tokens", f"node1={own}", f"node2={second}")
+    with process("raftd run --config node1.toml") as node:
+        while raftctl("clients ca")[0]:
+            assert node.poll() is None
+            time.sleep(0.1)
+        raftd("join", text=json.loads(raftctl("members token node2")[1])["token"])
+        run(TOKENS, other=third)
+
+
+def with_systemctl():
+    """For `units show`: every unit is loaded, and stopped."""
+    Path("systemctl").write_text(
+        "#!/bin/sh\nfor name; do case $name in *.*) "
+        'printf "Id=%s\\nLoadState=loaded\\nActiveState=inactive\\n\\n" "$name"; esac; done\n'
+    )
+    Path("systemctl").chmod(0o755)
+    os.environ["PATH"] = f"{Path.cwd()}:{os.environ['PATH']}"
+
+
 def observe(stack):
     has_locks = Path("raftctl/commands/lock.py").exists()
+    has_tokens = Path("raftd/setup/join.py").exists()
     top = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftd-test-"))
     os.chdir(top)
     os.environ["RAFTD_SOCKET"] = f"{top}/socket"
+    with_systemctl()
     own, other = address(stack), address(stack)
     Path("node1.toml").write_text(
         f'data_dir = "{top}/data"\nsocket = "{top}/socket"\nallow_plaintext = true\nlog = "error"\n'
@@ -129,6 +190,8 @@ def observe(stack):
         raftctl("drain --force --timeout 1")  # waits in vain for a successor, but only once
         run("drain --force")
     whole("raftd inspect data --json")
+    if has_tokens:
+        tokens(stack)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """Power failures of all three hosts, and failing file systems, under load. Nothing may be lost.
 
     python -m tests.system.power --count 20
+    python -m tests.system.power --count 50 --full-speed --clients 24
     python -m tests.system.power --keys 1000000     # how long one node takes to start afterwards
 
 Each node has its own disk: ext4 in a file. It is shut down without its journal, so everything that
@@ -43,16 +44,17 @@ _LIMITS = {"segment_bytes": 4 << 20, "snapshot_log_bytes": 16 << 20}
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def lose_power(count: int, clients: int = 8, seed: int = 0) -> str:
+def lose_power(count: int, clients: int = 8, seed: int = 0, *, full_speed: bool = False) -> str:
     """Cause `count` power failures, and as many failures of file systems. Returns a summary. Raises
-    AssertionError if anything was lost."""
+    AssertionError if anything was lost. At `full_speed`, the clients never pause, and there are
+    only power failures."""
     dice = random.Random(seed)
     recorder = Recorder()
     with Cluster(3, log="info", limits=_LIMITS) as cluster:
         for node in cluster:
             cluster.belongings.enter_context(mounted("ext4", node.data, DISK_MB, journal=True))
         cluster.start()
-        for number in range(2 * count):
+        for number in range(0, 2 * count, 2 if full_speed else 1):
             is_cut = number % 2 == 0
             with (
                 Load(
@@ -61,6 +63,7 @@ def lose_power(count: int, clients: int = 8, seed: int = 0) -> str:
                     clients=clients,
                     keys=0,
                     kinds=WRITES,
+                    pause_s=0.0 if full_speed else 0.02,
                     prefix=f"{number}.",
                 ) as load,
                 _large_values(cluster, dice.randrange(1 << 30)),
@@ -82,7 +85,7 @@ def lose_power(count: int, clients: int = 8, seed: int = 0) -> str:
             )
         operations = recorder.operations()
         assert_linearizable(operations)
-    return f"{count} power cuts and {count} remounts; {summary(operations)}"
+    return f"{count} power cuts and {0 if full_speed else count} remounts; {summary(operations)}"
 
 
 @contextlib.contextmanager
@@ -175,12 +178,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--count", type=int, default=20, help="how many cuts, and remounts (20)")
     parser.add_argument("--clients", type=int, default=8, help="how many clients write (8)")
     parser.add_argument("--seed", type=int, default=0, help="when, and which pages (0)")
+    parser.add_argument("--full-speed", action="store_true", help="no pauses, and no remounts")
     parser.add_argument("--keys", type=int, help="measure a start with so many instead")
     options = parser.parse_args(arguments)
     if options.keys is not None:
         print(time_to_start(options.keys))
         return 0
-    print(f"nothing was lost: {lose_power(options.count, options.clients, options.seed)}")
+    done = lose_power(options.count, options.clients, options.seed, full_speed=options.full_speed)
+    print(f"nothing was lost: {done}")
     return 0
 
 

@@ -33,6 +33,7 @@ def test_a_node_that_is_alone_opens_no_port() -> None:
         assert tcp_ports(cluster["node1"].pid) == set()
 
 
+@pytest.mark.long
 def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
     with alone() as cluster:
         node = cluster["node1"]
@@ -43,6 +44,7 @@ def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
         assert "before `raftctl members add`, write tls+tcp://, or allow" in node.log
 
 
+@pytest.mark.long
 def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
     with alone().start() as one, alone().start() as other:
         assert (

@@ -30,7 +30,7 @@ def test_jumps_of_wall_clocks_change_nothing() -> None:
             for offset in (DAY, -DAY, 400 * DAY, 0):
                 for name, clock in clocks.items():
                     clock.set(offset if name == leader.name else -offset)
-                _wait_for_jump(cluster, leader, offset)
+                _wait_for_jump(cluster, leader, -offset)  # the majority decides
                 load.wait_for_acknowledged(30)
         status = leader.wait_until_up()
         assert (status["role"], status["term"]) == ("leader", term)
@@ -53,7 +53,7 @@ def test_clock_of_the_daemon_does_jump() -> None:
 
 
 def _wait_for_jump(cluster: Cluster, leader: Node, offset_s: int) -> None:
-    """Wait until a new entry has the leader's new time."""
+    """Wait until a new entry has the new time."""
 
     def jumped() -> bool:
         cluster.wait_until_writable(leader)

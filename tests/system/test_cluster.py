@@ -34,6 +34,7 @@ def test_three_nodes_elect_replicate_and_serve_from_any_node() -> None:
                 assert client.get("at node1", stale=True) == "0"
 
 
+@pytest.mark.long
 def test_a_single_node_keeps_its_data_over_restarts() -> None:
     with Cluster(1).start() as cluster:
         node = cluster["node1"]
@@ -105,6 +106,7 @@ def test_follower_far_behind_catches_up_by_a_snapshot(append_bytes: int) -> None
         assert_same_state(cluster)
 
 
+@pytest.mark.long
 def test_reads_resume_after_a_kill_without_any_write() -> None:
     """pitfall 85: a new leader answers reads even if nobody writes."""
     with Cluster(3).start() as cluster:
@@ -138,6 +140,7 @@ def test_paused_leader_answers_no_stale_read() -> None:
     assert_linearizable(recorder.operations())
 
 
+@pytest.mark.long
 def test_read_that_waited_in_a_paused_leader_is_not_stale() -> None:
     """pitfall 80, 81, 83: the read is in its socket before it notices that time has passed."""
     with Cluster(3).start() as cluster, contextlib.ExitStack() as connections:
@@ -161,6 +164,7 @@ def test_read_that_waited_in_a_paused_leader_is_not_stale() -> None:
                 assert value == "new"
 
 
+@pytest.mark.long
 def test_pause_of_a_follower_disturbs_nobody() -> None:
     """pitfall 18: because of pre-vote, it continues in the same term, with the same leader."""
     with Cluster(3, **CALM).start() as cluster:
@@ -248,6 +252,7 @@ def test_calls_without_quorum_end_with_a_clear_error() -> None:
         assert read_back(leader, ["a"], Recorder()) == {"a": "1"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.long)]
 )
@@ -291,6 +296,7 @@ def test_sigterm_ends_followers_candidates_and_single_nodes() -> None:
         single["node1"].stop()
 
 
+@pytest.mark.long
 def test_sigterm_right_after_the_start_ends_it() -> None:
     """pitfall 97: its peers are away, and the first election has not even begun."""
     with Cluster(3) as cluster:

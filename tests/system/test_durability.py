@@ -38,6 +38,7 @@ def test_write_is_answered_after_its_sync() -> None:
             assert synced < answer.begun, f"answer {number} left before its entry was durable"
 
 
+@pytest.mark.long
 def test_follower_acknowledges_after_its_sync() -> None:
     """pitfall 2, 38: an AppendEntries response confirms only entries whose fdatasync has
     returned."""
@@ -61,6 +62,7 @@ def test_follower_acknowledges_after_its_sync() -> None:
             assert synced < first.begun, f"entry {revision} was acknowledged before it was durable"
 
 
+@pytest.mark.long
 def test_vote_is_durable_before_it_is_given() -> None:
     """pitfall 2, 3, 5: this includes a candidate's vote for itself."""
     require_strace()
@@ -86,6 +88,7 @@ def test_vote_is_durable_before_it_is_given() -> None:
             assert synced < call.begun, f"{vote} left before it was durable"
 
 
+@pytest.mark.long
 def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
     """pitfall 65, 34: EIO happens once, and the next fdatasync would succeed."""
     require_strace()
@@ -112,6 +115,7 @@ def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
             assert read_back(node, ["before"], Recorder()) == {"before": "1"}
 
 
+@pytest.mark.long
 def test_failed_write_ends_the_process() -> None:
     """pitfall 65: this is also true for a write, and on a follower. The other nodes continue."""
     require_strace()
@@ -127,6 +131,7 @@ def test_failed_write_ends_the_process() -> None:
         assert read_back(follower, ["a"], Recorder()) == {"a": "2"}
 
 
+@pytest.mark.long
 def test_interrupted_write_is_done_again() -> None:
     """pitfall 75: EINTR is not an error."""
     require_strace()

@@ -68,6 +68,7 @@ def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
     assert_linearizable(recorder.operations())
 
 
+@pytest.mark.long
 def test_start_on_a_full_disk() -> None:
     """pitfall 67: it either starts or ends, and reports the problem. With space, it works."""
     with small_cluster("tmpfs") as cluster:

@@ -29,6 +29,7 @@ FILES = 512
 SOME_MORE = 48 << 20
 
 
+@pytest.mark.long
 def test_hostile_bytes_on_the_peer_port() -> None:
     """pitfall 13, 74, 77: the daemon keeps running, needs little memory, and answers."""
     dice = random.Random(11)
@@ -81,6 +82,7 @@ def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
                         pass
 
 
+@pytest.mark.long
 def test_hostile_bytes_on_the_unix_socket() -> None:
     """pitfall 77: also from many clients at once, incomplete, and by clients that never read."""
     dice = random.Random(12)

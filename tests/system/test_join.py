@@ -58,6 +58,7 @@ def _renew(hosts, command):
     wait_until(lambda: all(map(is_done, hosts)), "all have new keys")
 
 
+@pytest.mark.long
 def test_mistakes_and_interruptions_do_not_use_a_token_up(site, monkeypatch):
     one, two, three = site.three
     one.config.write_text(one.config.read_text() + "history_days = 7\n")
@@ -194,8 +195,9 @@ def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_
 
     def recover():
         (three.data / "keys").unlink()
-        digest = three.raftd("recover", three.data, status=64).stderr.split()[-1]
-        return three.raftd("recover", three.data, "--yes", digest)
+        plan = three.raftd("recover", three.data, status=64)
+        assert "are printed for node1, node2" in plan.stdout
+        return three.raftd("recover", three.data, "--yes", plan.stderr.split()[-1])
 
     for first, begin in (
         (two, lambda: two.raftd("restore", "--tokens", tmp_path / "backup")),

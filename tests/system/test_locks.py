@@ -21,7 +21,7 @@ from tests.system.node import REPOSITORY, Node
 from tests.system.test_partitions import partitionable_cluster
 from tests.system.waiting import PATIENCE_S, wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.xdist_group("locks")]
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.xdist_group("locks")]
 
 WORK = """
 import sys, time
@@ -186,7 +186,6 @@ def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
 
 
 @pytest.mark.parametrize("how", ["freeze", "kill"])
-@pytest.mark.long
 def test_the_command_has_ended_before_another_host_gets_the_lock(
     hosts: list[Node], tmp_path: Path, how: str
 ) -> None:
@@ -207,7 +206,6 @@ def test_the_command_has_ended_before_another_host_gets_the_lock(
             one.resume()
 
 
-@pytest.mark.long
 def test_a_host_that_is_cut_off_stops_its_command_first(tmp_path: Path) -> None:
     log = tmp_path / "log"
     with partitionable_cluster(**CALM) as (cluster, network):
@@ -224,7 +222,6 @@ def test_a_host_that_is_cut_off_stops_its_command_first(tmp_path: Path) -> None:
         network.heal()
 
 
-@pytest.mark.long
 def test_elections_and_restarts_do_not_disturb_the_command(
     cluster: Cluster, hosts: list[Node], tmp_path: Path
 ) -> None:

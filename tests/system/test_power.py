@@ -18,6 +18,7 @@ pytestmark = pytest.mark.system
 KEYS = 3000
 
 
+@pytest.mark.long
 def test_nothing_acknowledged_is_lost_when_all_lose_power_or_their_disks() -> None:
     """pitfall 64, 68: `python -m tests.system.power` does this more often."""
     lose_power(1)

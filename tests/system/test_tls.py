@@ -26,6 +26,7 @@ def encrypted() -> dict[str, str]:
     return {name: f"tls+tcp://127.0.0.1:{free_port()}" for name in NAMES}
 
 
+@pytest.mark.long
 def test_an_encrypted_cluster_survives_its_leader_and_hears_no_stranger() -> None:
     with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)

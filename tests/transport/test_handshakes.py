@@ -129,6 +129,7 @@ async def test_aborted_connections_leave_nothing_behind(count):
         assert await b.call("a", b"x", 5) == b"x"
 
 
+@pytest.mark.long
 async def test_peers_that_are_removed_while_they_connect_leave_nothing_behind():
     async with pair() as (a, b):
         before = open_files()

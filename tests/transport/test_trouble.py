@@ -10,7 +10,7 @@ import trio
 
 from raftd.transport import peer
 from raftd.transport.transport import Unreachable
-from tests.transport.wire import caller, eventually, port_of, proxy, transport
+from tests.transport.wire import caller, eventually, port_of, proxy, transport, until
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("each_scheme")]
 
@@ -195,7 +195,7 @@ async def test_a_single_slow_answer_does_not_cost_the_connection() -> None:
 async def test_an_attempt_to_connect_that_hangs_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peer, "PATIENCE", (0.03, 0.1))
+    monkeypatch.setattr(peer, "PATIENCE", (60, 60))
     async with (
         transport(echo) as server,
         proxy(port_of(server)) as between,
@@ -203,6 +203,11 @@ async def test_an_attempt_to_connect_that_hangs_is_replaced(
     ):
         between.frozen = lambda number: number <= 2
         client.set_peer("a", between.address)
+        for attempt in (1, 2):
+            await until(lambda attempt=attempt: between.accepted == attempt)
+            client._peers["a"]._dialed -= 61
+            with pytest.raises(Unreachable):
+                await client.call("a", b"y", 5)
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
         assert between.accepted == 3
 

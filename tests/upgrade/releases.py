@@ -9,9 +9,12 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from raftd.state_machine import features
 from tests.system.node import REPOSITORY
 
-FIRST, SECOND, CURRENT = "965bcf1", "caec2c7", "current"
+FIRST, SECOND, THIRD, CURRENT = "965bcf1", "caec2c7", "7e25d16", "current"
+LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, CURRENT: features.SUPPORTED}
+"""The feature level that each supports."""
 
 
 @cache
@@ -37,7 +40,7 @@ def python(release, node, *words):
     """The arguments of Popen for a program that uses this release, and talks to `node`."""
     own = {"PYTHONPATH": str(source(release)), "RAFTD_SOCKET": str(node.socket)}
     return {
-        "args": [sys.executable, *map(str, words)],
+        "args": [*node.wrapper, sys.executable, *map(str, words)],
         "cwd": node.directory,
         "env": os.environ | own,
         "text": True,
@@ -46,7 +49,11 @@ def python(release, node, *words):
 
 def run(release, node, program, *words, status=0):
     """Run raftd or raftctl, and return its output."""
-    command = python(release, node, "-m", program, *words)
-    done = subprocess.run(**command, capture_output=True, timeout=120, check=False)
+    return run_python(release, node, "-m", program, *words, status=status)
+
+
+def run_python(release, node, *words, text="", status=0):
+    command = python(release, node, *words)
+    done = subprocess.run(**command, input=text, capture_output=True, timeout=120, check=False)
     assert done.returncode == status, (words, done.returncode, done.stderr)
     return done.stdout

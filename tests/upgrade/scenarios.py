@@ -4,6 +4,7 @@ Each scenario leaves its cluster stopped, and returns the keys that its clients 
 """
 
 import hashlib
+import re
 import shutil
 import tomllib
 from base64 import b64decode, b64encode
@@ -13,7 +14,9 @@ from tests.system.client import CallError
 from tests.system.cluster import CALM, Cluster, free_port
 from tests.system.node import Node
 from tests.system.waiting import wait_until
-from tests.upgrade.releases import FIRST, SECOND, install, run
+from tests.upgrade import site
+from tests.upgrade.agents import Agents
+from tests.upgrade.releases import FIRST, SECOND, THIRD, install, run
 
 KEYS = [b"key%d" % number for number in range(12)] + [b"\0\xff\n", "größe".encode(), b"k" * 4096]
 NEVER = 86_400_000
@@ -83,7 +86,12 @@ def log_tail(release, node, count):
 
 
 def wait_for_level(release, node):
-    wait_until(lambda: "feature level" in log_tail(release, node, 1000), "checks are used")
+    def has_risen():
+        if release == THIRD:  # a restored state keeps its level, so the log may not show it
+            return re.search(r"_feature_level\S* 2", run(release, node, "raftctl", "metrics"))
+        return "feature level" in log_tail(release, node, 1000)
+
+    wait_until(has_risen, "checks are used")
 
 
 def wait_for_check(release, node):
@@ -111,7 +119,7 @@ def uneven(release, cluster, random):
     write(release, first, random)
     with first.client() as client:
         call(client, "KV.Put", key=b"large", value=bytes(range(256)) * 3900)
-        if release == SECOND:
+        if release != FIRST:
             lease = call(client, "Leases.Grant", ttl_ms=NEVER)["lease"]
             call(client, "KV.Put", key=b"leased", value=b"", lease=lease)
     wait_for_check(release, second)
@@ -134,6 +142,26 @@ def uneven(release, cluster, random):
     first.kill()
     late.stop()
     return {"keys": keys, "backup": in_backup}
+
+
+def joined(release, cluster, random):
+    """Three hosts that have joined with tokens, when all lose power. There are a client with
+    rights, a lease whose id it has chosen, and a service that is held on node1. Only node2 has a
+    snapshot."""
+    site.form(release, cluster)
+    first, second, _ = cluster
+    site.admit_client(release, cluster)
+    with Agents(cluster) as agents:
+        agents.start_all(release)
+        run(release, second, "raftctl", "units", "hold", "app", "--timeout", "60")
+        run(release, second, "raftctl", "snapshot", "take")
+        write(release, first, random)
+        wait_for_check(release, first)
+        keys = keys_of(first)
+        cluster.kill_all()
+    shutil.make_archive(cluster.directory / "etc", "tar", first.directory / "etc")
+    settings = {node.name: node.settings for node in cluster}
+    return {"keys": keys, "settings": settings}
 
 
 def restored(release, cluster, random):
@@ -194,9 +222,10 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND)),
-        (1, restored, (FIRST, SECOND)),
-        (1, young, (FIRST, SECOND)),
+        (3, uneven, (FIRST, SECOND, THIRD)),
+        (1, restored, (FIRST, SECOND, THIRD)),
+        (1, young, (FIRST, SECOND, THIRD)),
+        (3, joined, (THIRD,)),
         (3, skipped, (SECOND,)),
         (1, refused, (SECOND,)),
         (1, returned, (FIRST,)),

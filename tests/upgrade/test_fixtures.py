@@ -23,9 +23,12 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
 from tests.node.cluster import Cluster, Weather, until
-from tests.upgrade.releases import FIRST, SECOND
+from tests.upgrade.releases import FIRST, SECOND, THIRD
 from tests.upgrade.scenarios import SCENARIOS
 from tests.upgrade.stored import content, keys_in, unpack
+
+NEEDS_TLS = f"{THIRD}-joined"
+"""live/test_third_release.py runs these nodes."""
 
 
 @asynccontextmanager
@@ -49,6 +52,11 @@ async def upgraded(directory, names, level=features.SUPPORTED):
         nursery.cancel_scope.cancel()
 
 
+def case(name, *more):
+    """One scenario of each release is not long."""
+    return pytest.param(name, *more, marks=[] if name.endswith("-young") else [pytest.mark.long])
+
+
 def raftd(*words):
     result = CliRunner().invoke(cli, list(map(str, words)))
     assert result.exit_code == 0, result.output
@@ -57,7 +65,11 @@ def raftd(*words):
 
 @pytest.mark.parametrize(
     ("name", "level"),
-    [(name, features.SUPPORTED) for name in SCENARIOS] + [(f"{FIRST}-uneven", features.CHECKS)],
+    [
+        *(case(name, features.SUPPORTED) for name in SCENARIOS if name != NEEDS_TLS),
+        (f"{FIRST}-uneven", features.CHECKS),
+        (f"{THIRD}-uneven", features.RELEASE_0_2),
+    ],
 )
 async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name, level):
     expected = unpack(name, tmp_path)
@@ -82,7 +94,7 @@ async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, 
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND])
+@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD])
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
     config = tmp_path / "new.toml"
@@ -94,7 +106,7 @@ def test_a_backup_is_restored(tmp_path, release):
     assert keys_in(snapshot) == [row for row in expected["backup"] if row[0] != leased]
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize("name", [case(name) for name in SCENARIOS])
 def test_the_tools_for_stopped_nodes_read_it_and_change_nothing(tmp_path, name):
     expected = unpack(name, tmp_path)
     directory = tmp_path / expected["members"][-1]

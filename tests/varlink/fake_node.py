@@ -131,7 +131,8 @@ class FakeNode:
     @property
     def items(self) -> dict[bytes, queries.Item]:
         """The keys that exist."""
-        answer = self._tables.query(self._cursor, commands.encode(commands.Range(b"")), 0)
+        cursor = self._cursor.connection.cursor()  # the server's thread may be using the other
+        answer = self._tables.query(cursor, commands.encode(commands.Range(b"")), 0)
         return {item.key: item for item in queries.decode_items(answer).items}
 
     @property

@@ -132,6 +132,7 @@ def test_any_bytes(data: bytes, pieces: int) -> None:
     check(exchange(data, pieces=pieces), data.count(b"\0"))
 
 
+@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(st.lists(valid_calls, min_size=1, max_size=5).map(b"".join), st.data())
 def test_valid_calls_with_some_bytes_changed(calls: bytes, data: st.DataObject) -> None:
@@ -142,6 +143,7 @@ def test_valid_calls_with_some_bytes_changed(calls: bytes, data: st.DataObject) 
     check(exchange(bytes(damaged)), damaged.count(b"\0"))
 
 
+@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(values)
 def test_any_json_as_a_call(value: Any) -> None:
@@ -174,6 +176,7 @@ ALL_OPTIONAL |= {"ListClients", "ListAuthorities", "RenewKeys"}
 """Methods that need none of their parameters."""
 
 
+@pytest.mark.long
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.sampled_from(sorted(METHODS)), min_size=1, max_size=100), st.integers(1, 50))
 def test_every_call_in_a_row_has_its_reply_in_its_place(methods: list[str], pieces: int) -> None:

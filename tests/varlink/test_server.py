@@ -47,6 +47,7 @@ def many_files() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.long
 async def test_connections_over_the_limit_are_refused(
     path: Path, node: FakeNode, many_files: None, caplog: pytest.LogCaptureFixture
 ) -> None:

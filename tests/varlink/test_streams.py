@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
@@ -36,6 +37,7 @@ def indexes(message: Message | None) -> list[int]:
     return [entry["index"] for entry in message["parameters"]["entries"]]
 
 
+@pytest.mark.long
 async def test_a_stream_follows_the_log(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:

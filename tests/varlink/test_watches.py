@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -29,6 +30,7 @@ async def revisions(client: RawClient, last: int) -> list[int]:
     return found
 
 
+@pytest.mark.long
 async def test_a_watcher_that_reads_late_gets_the_same_as_others(
     path: Path, tmp_path: Path, autojump_clock: MockClock
 ) -> None:

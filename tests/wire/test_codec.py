@@ -260,6 +260,7 @@ plain = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.sampled_from(SAMPLES), st.data())
 @settings(max_examples=300)
 def test_any_value_in_the_header_gives_a_message_or_a_decode_error(

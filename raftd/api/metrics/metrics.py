@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from raftd.api.access import Action, Caller, check
-from raftd.api.diagnosis.rules import HELD, RUNS, WAITS
-from raftd.api.diagnosis.workloads import SUCCESS, Workloads
+from raftd.api.diagnosis.reading import Workloads
+from raftd.api.diagnosis.services import condition_of
 from raftd.api.health import Health
 from raftd.api.metrics.families import Samples
 from raftd.api.metrics.requests import PROTOCOLS, no_results
@@ -25,6 +25,8 @@ from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
 from raftd.raft.state import Role
 from raftd.state_machine.kv import commands, queries
+from raftd.workloads.condition import Condition
+from raftd.workloads.services import HELD
 
 if TYPE_CHECKING:
     from raftd.exposition import Metric
@@ -53,11 +55,14 @@ class Metrics:
         core = self._node.core
         samples = Samples(cluster_id=core.disk.identity.cluster_id.hex()[:8], node=self._node.name)
         self._add_node(samples)
+        read: list[Workloads] = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._usage.add_to, samples, core, timeout)
-            nursery.start_soon(self._add_store, samples, caller, timeout)
+            nursery.start_soon(self._add_store, samples, read, caller, timeout)
             status = await self._health.status(caller=caller, timeout=timeout)
         _add_cluster(samples, status)
+        for workloads in read:
+            _add_workloads(samples, workloads, status, self._health.now_ms())
         return samples.metrics(), status
 
     def _add_node(self, samples: Samples) -> None:
@@ -83,14 +88,15 @@ class Metrics:
             for result, count in results.items():
                 samples.add("requests_total", count, protocol=protocol, result=result)
 
-    async def _add_store(self, samples: Samples, caller: Caller, timeout: float) -> None:
+    async def _add_store(
+        self, samples: Samples, read: list[Workloads], caller: Caller, timeout: float
+    ) -> None:
         """A node that is not ready says nothing about the store, which may be long out of date."""
         is_ready = False
         with trio.move_on_after(timeout), suppress(CallFailed):
             is_ready = await self._health.why_not_ready(caller=caller, timeout=timeout) is None
             if is_ready:
-                workloads = await self._health.workloads(caller=caller, timeout=timeout)
-                _add_workloads(samples, workloads)
+                read.append(await self._health.workloads(caller=caller, timeout=timeout))
                 query, reader = commands.encode(queries.Leases()), caller.reader
                 answer = await self._node.read(query, stale=True, timeout=timeout, reader=reader)
                 samples.add("leases", len(decode_answer(answer).leases))
@@ -112,20 +118,22 @@ def _add_cluster(samples: Samples, status: ClusterStatus) -> None:
         samples.add("finding", 1, code=each.code, severity=each.severity, subject=each.subject)
 
 
-def _add_workloads(samples: Samples, workloads: Workloads) -> None:
+def _add_workloads(
+    samples: Samples, workloads: Workloads, status: ClusterStatus, own_ms: int
+) -> None:
     samples.add("units", len(workloads.units))
-    for unit, claims in workloads.units.items():
-        holder = claims[0].node if claims else None
-        if holder is not None:
-            samples.add("unit_holder", 1, unit=unit, member=holder)
-        running = {
-            each.node for each in claims if each.state.startswith(RUNS) or each.state == HELD
-        }
-        waiting = {each.node for each in claims if each.state.startswith(WAITS)}
-        samples.add("unit_running", holder in running, unit=unit)
-        samples.add("unit_standbys", len(waiting - {holder}), unit=unit)
+    for unit, service in workloads.units.items():
+        condition = condition_of(service, status, own_ms)
+        is_running = condition in {Condition.RUNS, Condition.AILING}
+        for holder in service.candidates[:1]:
+            samples.add("unit_holder", 1, unit=unit, member=holder.node)
+            is_running |= condition is Condition.HELD and holder.state == HELD
+        waiting = {each.node for each in service.standbys if each.works}
+        samples.add("unit_running", is_running, unit=unit)
+        samples.add("unit_standbys", len(waiting), unit=unit)
+        samples.add("unit_failover_timestamp_seconds", service.failover_ms / 1000, unit=unit)
     samples.add("jobs", len(workloads.jobs))
     for job, run in workloads.jobs.items():  # the label "job" is Prometheus' own
         samples.add("job_last_start_timestamp_seconds", run.started_ms / 1000, name=job)
         samples.add("job_period_seconds", run.every_ms / 1000, name=job)
-        samples.add("job_failed", run.result not in {None, SUCCESS}, name=job)
+        samples.add("job_failed", run.has_failed, name=job)

@@ -40,7 +40,7 @@ class Checks:
         self._raft = core.raft
         self._state = core.state
         self._machine = core.machine
-        self._wall_clock = core.wall_clock
+        self._wall_clock = core.clock.now
         self._interval = core.settings.check_interval
         self._peers = peers
         self._status = status

@@ -23,7 +23,7 @@ def token_of(change: Change) -> Token | None:
 
 
 def stamped(change: Change, now_ms: int) -> Change:
-    """The change with the leader's time, so that no other clock decides when a token expires."""
+    """The change with the time that the leader has from most members' clocks."""
     if isinstance(change, UseToken):
         return replace(change, now_ms=now_ms)
     if (token := token_of(change)) is not None:

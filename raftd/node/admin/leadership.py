@@ -1,15 +1,21 @@
 """Decides which node should lead, by priorities and drained nodes.
 
 Elections do not depend on priorities, so they stay quick and safe. From time to time the leader
-asks the voters for their status. It hands over to one with a higher priority that has all entries
-and has been running for a while. A node that is drained or has priority 0 does not stand for
-election, and hands over at once. A drained node stays so, also after a restart, until it is
-undrained.
+asks the voters for their status. It hands over to one with a higher priority that has caught up and
+has been running for a while. A node that is drained or has priority 0 stands for election only as a
+last resort, and hands over as soon as a willing voter has caught up. A drained node stays so, also
+after a restart, until it is undrained.
+
+A leader that only half works hands over, too: if it cannot apply, or if the others answer its
+requests but cannot send theirs. Its heartbeats would keep them from electing another.
 """
 
 from __future__ import annotations
 
 import logging
+import math
+from collections.abc import Iterable
+from typing import Literal
 
 import msgspec
 import trio
@@ -19,10 +25,14 @@ from raftd.node.admin import transfers
 from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import NodeReport
 from raftd.node.core import Core
+from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import ask, at_leader, attempt
+from raftd.raft import quorum
 from raftd.raft.state import Role
 from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
+from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import (
     DrainRequest,
@@ -38,14 +48,32 @@ ASK_TIMEOUT = 0.5
 PERIOD = 10
 """The leader compares priorities after so many of the longest election timeouts. A node with a
 higher priority must have been running for as long."""
+SILENCE = 3
+"""A member cannot reach its leader if it has sent no request for so many of the longest election
+timeouts. raftd.node.peers.contacts sends at least one in each."""
+
+Reason = Literal["priority", "stuck", "unreachable"]
+_REASONS: dict[Reason, str] = {
+    "priority": "{other} has a higher priority than {own}",
+    "stuck": "{own} cannot apply its entries, and {other} can",
+    "unreachable": "a majority answers {own}, but cannot connect to it",
+}
 
 
 class Leadership:
-    def __init__(self, core: Core, peers: Peers) -> None:
+    def __init__(self, core: Core, peers: Peers, lag: Lag) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
-        self._period = PERIOD * core.settings.raft.election_timeout[1]
+        self._lag = lag
+        self._back_off = self._timeout = core.settings.raft.election_timeout[1]
+        self._period = PERIOD * self._timeout
+        self._not_before = -math.inf
+        """After a transfer has failed, the next one waits until then."""
+        self._term, self._leads_since = 0, 0.0
+        """The last term that this node has led, and when that began."""
+        self._pause = trio.CancelScope()
+        """Ends when it is time for the next look."""
         self.drain_changed = trio.lowlevel.ParkingLot()
         """Wakes tasks when this node was drained or undrained."""
 
@@ -77,45 +105,104 @@ class Leadership:
             )
         if report is not None and report.priority == 0:
             raise Refused(
-                f"{target} has priority 0, so it never leads; raise `priority` in its configuration"
+                f"{target} has priority 0, so it leads only as a last resort; raise `priority` in"
+                " its configuration"
             )
         return TransferResponse(await transfers.hand_over(self._core, target, timeout))
 
     async def run(self) -> None:
         """While this node leads, look for a better leader."""
+        core, state = self._core, self._state
+        compare_at = trio.current_time() + self._period
         while True:
-            await trio.sleep(self._period)
+            committed = state.commit_index
+            with trio.move_on_after(self._interval) as self._pause:
+                await core.roles_changed.park()
             if not self._may_hand_over:
                 continue
-            reports = await self._ask_voters(ASK_TIMEOUT)
-            better = [
-                (_rank(report), report.last_index, name)
-                for name, report in reports.items()
-                if _rank(report) > self._core.health.rank
-                and report.uptime_ms >= self._period * 1000
-            ]
-            if better and self._may_hand_over:
-                await self._hand_over_to(max(better)[2])
+            now = trio.current_time()
+            if self._term != state.current_term:
+                self._term, self._leads_since = state.current_term, now
+                compare_at = now + self._period
+            is_due = now >= compare_at
+            if is_due:
+                compare_at = now + self._period
+            reason = self._why_leave() if now >= self._not_before else None
+            if reason or is_due:
+                await self._look(reason, max(committed, state.term_start_index))
+
+    @property
+    def _interval(self) -> float:
+        """Seconds until the next look."""
+        if self._state.role is not Role.LEADER:
+            return math.inf
+        settings = self._core.settings.raft
+        return self._timeout if self._core.health.rank else settings.heartbeat_interval
 
     @property
     def _may_hand_over(self) -> bool:
         return self._state.role is Role.LEADER and self._state.transfer is None
 
-    async def _hand_over_to(self, name: str) -> None:
-        own = self._state.name
-        log.info("%s has a higher priority than %s: handing leadership over", name, own)
-        try:
-            await transfers.hand_over(
-                self._core, name, self._core.settings.raft.election_timeout[1], "priority"
-            )
-        except CallFailed as error:
-            log.info("%s remains the leader: %s", own, error)
+    def _why_leave(self) -> Reason | None:
+        state = self._state
+        if self._lag.is_stuck:
+            return "stuck"
+        has_led_long = trio.current_time() - self._leads_since > SILENCE * self._timeout
+        cut_off = {name for name, each in state.progress.items() if each.answers} - self._callers()
+        if has_led_long and quorum.has_majority(state.configuration, cut_off.__contains__):
+            return "unreachable"
+        return "priority" if self._core.health.rank == 0 else None
 
-    async def _ask_voters(self, timeout: float) -> dict[str, NodeReport]:
+    def _callers(self) -> set[str]:
+        """The members whose requests arrive here. Those of earlier releases may have none to send,
+        so before feature level 3 these are all."""
+        if context_of(self._core.machine).level < features.RELEASE_0_3:
+            return set(self._state.peers)
+        oldest = trio.current_time() - SILENCE * self._timeout
+        return {name for name, time in self._peers.called.items() if time >= oldest}
+
+    async def _look(self, reason: Reason | None, committed: int) -> None:
+        """Hand over to the best voter that has applied the entry `committed`, if it is better."""
+        state, own_rank = self._state, self._core.health.rank
+        matching = [
+            name
+            for name, progress in state.progress.items()
+            if progress.answers and progress.match_index >= committed
+        ]
+        reports = await self._ask_voters(ASK_TIMEOUT, matching if reason else state.peers)
+        able = reports.keys() if reason == "unreachable" else self._callers()
+        ranked = [
+            (_rank(report), report.last_index, name)
+            for name, report in reports.items()
+            if name in able and report.problem is None and report.applied_index >= committed
+        ]
+        if reason in {None, "priority"}:
+            ranked = [each for each in ranked if each[0] > own_rank]
+        if reason is None:
+            ranked = [each for each in ranked if reports[each[2]].uptime_ms >= self._period * 1000]
+        if ranked and self._may_hand_over:
+            await self._hand_over_to(max(ranked)[2], reason or "priority")
+
+    async def _hand_over_to(self, name: str, reason: Reason) -> None:
+        """A transfer stops writes for a moment, so the pause doubles after each that fails."""
+        own = self._state.name
+        log.info("%s: handing leadership over", _REASONS[reason].format(own=own, other=name))
+        try:
+            await transfers.hand_over(self._core, name, self._timeout, reason)
+        except CallFailed as error:
+            log.info("%s could not hand over: %s", own, error)
+            self._not_before = trio.current_time() + self._back_off
+            self._back_off = min(2 * self._back_off, self._period)
+        else:
+            self._back_off = self._timeout
+
+    async def _ask_voters(
+        self, timeout: float, among: Iterable[str] | None = None
+    ) -> dict[str, NodeReport]:
         """Return the reports of the voters that answer in time, and give the algorithm their
         ranks."""
         state = self._state
-        voters = [peer for peer in state.peers if state.configuration.is_voter(peer)]
+        voters = filter(state.configuration.is_voter, state.peers if among is None else among)
         reports = await poll(self._peers, voters, timeout)
         self._core.raft.rank({name: _rank(report) for name, report in reports.items()})
         return reports
@@ -148,8 +235,9 @@ class Leadership:
         if drained == disk.standing.drained:
             return DrainResponse()
         reports = await self._ask_voters(min(ASK_TIMEOUT, timeout / 2)) if drained else {}
-        if drained and not request.force and not any(map(_rank, reports.values())):
-            raise Refused(f"no other voter can lead now: without {name} there would be no leader")
+        has_successor = any(map(_rank, reports.values()))
+        if drained and not request.force and not has_successor:
+            raise Refused(f"no other voter can lead now: {name} would have to, although drained")
         standing = msgspec.structs.replace(disk.standing, drained=drained)
         try:
             await self._core.scheduler.in_thread(disk.note_standing, standing)
@@ -158,7 +246,9 @@ class Leadership:
         log.info("%s is %s", name, "drained" if drained else "no longer drained")
         self._core.health.update()
         self.drain_changed.unpark_all()
-        if drained:
+        self._not_before = -math.inf
+        self._pause.cancel()
+        if has_successor:
             await transfers.handed_over(self._core, timeout)
         return DrainResponse()
 

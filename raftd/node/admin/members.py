@@ -18,6 +18,7 @@ from raftd.config import revocation, settings
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin import key_rules, transfers
 from raftd.node.admin.assessment import assess
+from raftd.node.admin.poll import agreed_time_ms
 from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
@@ -144,11 +145,12 @@ class Members:
         state = self._state
         if isinstance(change, RevokeCertificates) and not dry_run:
             await self._peers.check_revoked(change.revoked)
+        if isinstance(change, UseToken) or key_rules.token_of(change) is not None:
+            change = key_rules.stamped(change, await agreed_time_ms(self._core, self._peers))
         with trio.move_on_at(deadline):
             await self._its_turn(state)
         if state.role is not Role.LEADER:
             raise NoQuorum("this node no longer leads")
-        change = key_rules.stamped(change, int(self._core.wall_clock() * 1000))
         report = self._assess(change)
         if dry_run or _is_refused(report, force):
             return report

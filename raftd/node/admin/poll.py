@@ -8,6 +8,7 @@ import msgspec
 import trio
 
 from raftd.node.admin.reports import NodeReport
+from raftd.node.core import Core
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.state_machine import features
 from raftd.transport.transport import Unreachable
@@ -43,6 +44,18 @@ async def poll(
         for name in names:
             nursery.start_soon(ask, name)
     return reports
+
+
+async def agreed_time_ms(core: Core, peers: Peers) -> int:
+    """The Unix time by the median of the clocks of the members that answer, so that one wrong
+    clock decides nothing. Between two in the middle, the one nearer to this node's counts."""
+    state = core.state
+    others = [name for name in state.configuration.joined if name != state.name]
+    own_ms = int(core.wall_clock() * 1000)
+    reports = await poll(peers, others, core.settings.raft.election_timeout[0] / 2)
+    clocks = sorted([own_ms, *(each.time_ms for each in reports.values())])
+    middle = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+    return min(middle, key=lambda each: abs(each - own_ms))
 
 
 def _has_tables(report: bytes) -> bool:

@@ -27,6 +27,10 @@ class Vitals(msgspec.Struct, frozen=True):
     """the members that it cannot connect to, and why"""
     limits: dict[str, str] = {}
     """settings that should be the same on all members"""
+    by_clock: tuple[Finding, ...] = ()
+    """findings that hold only if the members' clocks agree. 0.2.0 ignores this and the next."""
+    next_entry_bytes: dict[str, int] = {}
+    """from a leader: the size of the first committed entry that each follower lacks"""
 
 
 class NodeReport(msgspec.Struct, frozen=True):

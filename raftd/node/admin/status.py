@@ -171,7 +171,7 @@ class Status:
             leader=leader.name if leader is not None else own.leader,
             leader_since_ms=(leader or own).leader_since_ms,
             writable=writable,
-            reason=None if writable else self._why_not(leader, own, members, healthy),
+            reason=None if writable else self._why_not(leader, own, healthy),
             voters=len(configuration.voters),
             quorum=quorum.size(configuration.voters),
             failures_tolerated=max(0, spare) if writable else 0,
@@ -185,13 +185,7 @@ class Status:
             removed=state.is_removed,
         )
 
-    def _why_not(
-        self,
-        leader: NodeReport | None,
-        own: NodeReport,
-        members: tuple[MemberStatus, ...],
-        healthy: set[str],
-    ) -> str:
+    def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str:
         configuration = self._state.configuration
         if (outside := self._outside()) is not None:
             return f"{own.name} {outside}"
@@ -203,9 +197,6 @@ class Status:
                 f" {quorum.size(configuration.voters)} are needed"
             )
         if leader is None:
-            voters_here = [each for each in members if each.voter and each.name in healthy]
-            if all(each.priority == 0 or each.drained for each in voters_here):
-                return "no leader: all voters that answer have priority 0 or are drained"
             return (
                 f"{own.leader} should lead but does not answer {own.name}"
                 if own.leader is not None

@@ -49,7 +49,7 @@ class Trimming:
         settings = core.settings
         self._state = core.state
         self._machine = core.machine
-        self._wall_clock = core.wall_clock
+        self._clock = core.clock
         self._reads = reads
         self._writes = writes
         self._most_bytes = settings.history_bytes
@@ -101,11 +101,14 @@ class Trimming:
             self._bytes += extent.bytes
 
     def _due(self) -> Iterator[int]:
-        """The revisions up to which the history has to be trimmed, step by step."""
+        """The revisions up to which the history has to be trimmed, step by step. An age counts only
+        as far as a majority's clocks agree."""
         left = self._bytes
+        now, reached = self._clock.now(), self._clock.reached()
         for extent in self._extents:
-            age_ms = self._wall_clock() * 1000 - extent.time_ms
-            factor = RECENT_FACTOR if abs(age_ms) < RECENT_MS else 1
+            age_ms = 0 if reached is None else reached * 1000 - extent.time_ms
+            is_recent = min(abs(age_ms), abs(now * 1000 - extent.time_ms)) < RECENT_MS
+            factor = RECENT_FACTOR if is_recent else 1
             is_much = left > factor * self._most_bytes and extent is not self._extents[-1]
             if not (is_much or age_ms > self._longest_ms):
                 return

@@ -26,7 +26,7 @@ from raftd.scheduler.promise import Promise
 from raftd.state_machine import features, formats
 from raftd.state_machine.pace import Pace
 from raftd.state_machine.replay import apply_entries
-from raftd.state_machine.state_hash import Diverged
+from raftd.state_machine.state_hash import Diverged, context_of
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DirectoryMismatch, DiskFull, NotInLog, StorageFailed
 from raftd.wire import record
@@ -72,6 +72,7 @@ class Applier:
         self._readers: list[tuple[int, int, Promise[None]]] = []
         self._reader_count = 0
         self._flushes = False
+        self._tell_level()
 
     def advance(self, commit_index: int) -> None:
         """Entries up to this index are committed, and saved here: apply them."""
@@ -144,6 +145,7 @@ class Applier:
                 await self._in_thread(self._core.disk.raise_format)
             self._target = max(self._target, self.applied_index)
         self._health.trust_state()
+        self._tell_level()
         self._answer_readers()
         self._raft.changed()
         self._work()
@@ -231,7 +233,9 @@ class Applier:
 
     async def _step(self, entries: list[Entry]) -> list[bytes]:
         if entries[0].type is _FEATURES:
-            return await self._in_thread(self._apply_level, entries[0])
+            results = await self._in_thread(self._apply_level, entries[0])
+            self._tell_level()
+            return results
         if entries[0].index == self._pace.slow_index:
             return await self._in_thread(apply_entries, self._machine, entries[:1])
         if len(entries) <= MAX_IN_PLACE and self._is_quick:
@@ -242,6 +246,9 @@ class Applier:
         """A new level changes the format of the state, which may take long."""
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
         return apply_entries(self._machine, [entry])
+
+    def _tell_level(self) -> None:
+        self._raft.reached_level(context_of(self._machine).level)
 
     # ---- flushes
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 import trio
 
+from raftd.config import shared
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.admin.log_view import LogView
 from raftd.node.admin.reports import Vitals
@@ -15,6 +17,7 @@ from raftd.node.diagnosis import host
 from raftd.node.peers.peers import Peers
 from raftd.quantities import duration
 from raftd.storage.errors import StorageError
+from raftd.transport.troubles import loses_large
 
 PATIENCE_S = 0.1
 """A status does not wait longer for a disk."""
@@ -25,6 +28,21 @@ ELECTIONS, ELECTIONS_WINDOW_S = 3, 900.0
 _SHOW_DISKS = "iostat -dx 1 5"
 
 Warnings = Callable[[], dict[str, str | None]]
+
+
+class Behind(NamedTuple):
+    """At `since`, in trio's seconds, a member had not reached this index."""
+
+    commit_index: int
+    since: float
+
+
+class Lags(NamedTuple):
+    """Who is behind. `Vitals` explains the last two fields."""
+
+    certain: list[Finding]
+    by_clock: list[Finding]
+    next_entry_bytes: dict[str, int]
 
 
 class Examination:
@@ -48,6 +66,8 @@ class Examination:
         self._from_disks: list[Finding] = []
         """If the disks answer too late, the next status has what they showed."""
         self._from_backups: list[Finding] = []
+        self._lags = Lags([], [], {})
+        self._seen_behind: dict[str, Behind] = {}
         self._one_thread = trio.CapacityLimiter(1)
         self._looking: trio.Event | None = None
 
@@ -69,16 +89,23 @@ class Examination:
         return Vitals(
             (*self._problems(), *self._signs(), *self._from_disks, *self._from_backups),
             {name: int((now - time) * 1000) for name, time in peers.heard.items()},
-            {name: why for name in self._core.state.peers if (why := peers.trouble_with(name))},
-            self._limits(),
+            {name: why for name in self._core.state.peers if (why := self._trouble_with(name))},
+            {name: str(value) for name, value in shared.of_node(self._core.settings).items()},
+            tuple(self._lags.by_clock),
+            self._lags.next_entry_bytes,
         )
+
+    def _trouble_with(self, name: str) -> str | None:
+        """Messages that were lost say nothing about a member that has all entries by now."""
+        why = self._peers.trouble_with(name)
+        is_over = why is not None and loses_large(why) and name not in self._seen_behind
+        return None if is_over else why
 
     async def _look_at_disks(self, done: trio.Event) -> None:
         core, in_thread = self._core, self._core.scheduler.in_thread
         found = await in_thread(host.space, self._name, core.disk.path, core.disk.size_bytes)
-        for name, index, verb in list(self._lagging()):
-            found += await self._lag(name, index, verb)
-        self._from_disks = found
+        self._lags = await self._look_at_lags()
+        self._from_disks = found + self._lags.certain
         backups = []
         if await in_thread(host.has_backups, self._name):
             backups = self._from_backups
@@ -125,34 +152,39 @@ class Examination:
             # A new leader does not know a match yet, but assumes one until it is rejected.
             yield name, progress.match_index or progress.next_index - 1, "saved"
 
-    async def _lag(self, name: str, index: int, verb: str) -> list[Finding]:
-        """The age of the entry after `index` shows for how long a member has been behind."""
+    async def _look_at_lags(self) -> Lags:
+        lags, seen = Lags([], [], {}), {}
+        now, commit_index = trio.current_time(), self._core.state.commit_index
+        for name, reached, verb in list(self._lagging()):
+            index = max(reached, self._core.machine.began_at - 1)
+            if index >= commit_index:
+                continue
+            before = self._seen_behind.get(name)
+            is_same_lag = before is not None and index < before.commit_index
+            seen[name] = before if before and is_same_lag else Behind(commit_index, now)
+            await self._lag(lags, name, index, verb, int((now - seen[name].since) * 1000))
+        self._seen_behind = seen
+        return lags
+
+    async def _lag(self, lags: Lags, name: str, index: int, verb: str, watched_ms: int) -> None:
+        """If this node has not watched the member for long, the age of the entry after `index`
+        shows for how long it has been behind."""
         state = self._core.state
-        index = max(index, self._core.machine.began_at - 1)
-        if index >= state.commit_index:
-            return []
         cause = f"has not {verb} entries {index + 1} to {state.commit_index}"
-        command = f"journalctl -e -u raftd@{name}"
+
+        def behind(more: str) -> Finding:
+            command = f"journalctl -e -u raftd@{name}"
+            return finding("follower-behind", name, cause + more, command, name)
+
         if index + 1 < state.log.first_index:
-            return [
-                finding("follower-behind", name, f"{cause}, and needs a snapshot", command, name)
-            ]
+            lags.certain.append(behind(", and needs a snapshot"))
+            return
         with suppress(StorageError, OSError):  # a status must not end the node
             for entry in await self._log.entries(index + 1, 1):
+                if name != self._name:
+                    lags.next_entry_bytes[name] = entry.size
                 age_ms = int(self._core.wall_clock() * 1000) - entry.time_ms
-                if age_ms > BEHIND_MS:
-                    cause += f"; the first is {duration(age_ms)} old"
-                    return [finding("follower-behind", name, cause, command, name)]
-        return []
-
-    def _limits(self) -> dict[str, str]:
-        settings = self._core.settings
-        shortest, longest = settings.raft.election_timeout
-        return {
-            "election_timeout_ms": f"[{shortest * 1000:.0f}, {longest * 1000:.0f}]",
-            "heartbeat_interval_ms": f"{settings.raft.heartbeat_interval * 1000:.0f}",
-            "limits.entry_bytes": str(settings.entry_bytes),
-            "limits.append_bytes": str(settings.raft.max_append_bytes),
-            "limits.history_bytes": str(settings.history_bytes),
-            "limits.history_days": f"{settings.history_age / 86_400:g}",
-        }
+                if watched_ms > BEHIND_MS:
+                    lags.certain.append(behind(f" for at least {duration(watched_ms)}"))
+                elif age_ms > BEHIND_MS:
+                    lags.by_clock.append(behind(f"; the first is {duration(age_ms)} old"))

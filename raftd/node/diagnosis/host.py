@@ -48,11 +48,16 @@ def show_space(directory: Path) -> str:
     return f"df -h {shlex.quote(str(directory))}"
 
 
-def _space(name: str, directory: Path, used_bytes: int) -> Iterator[Finding]:
-    """The next snapshot may need as much as the node uses now."""
+def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
+    """The bytes that are free, that should stay free, and of the whole file system, if it tells.
+    The next snapshot may need as much as the node uses now."""
     disk = os.statvfs(directory)
     free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
-    wanted = max(used_bytes, min(total // 10, AMPLE_BYTES))
+    return free, max(used_bytes, min(total // 10, AMPLE_BYTES)), total
+
+
+def _space(name: str, directory: Path, used_bytes: int) -> Iterator[Finding]:
+    free, wanted, total = measure_space(directory, used_bytes)
     if total and free < wanted:
         cause = f"its disk has {size(free)} of {size(total)} left: keep {size(wanted)} free"
         yield finding("disk-low", name, cause, show_space(directory), name)

@@ -6,13 +6,19 @@ from collections.abc import Collection, Iterator, Mapping
 
 from raftd.findings import CLUSTER, Finding, finding, ordered
 from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport
+from raftd.node.diagnosis import links
 from raftd.quantities import duration
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
+from raftd.transport.troubles import is_unresolved, loses_large, origin_in
 
 MAX_CLOCK_ERROR_MS = 500
 """If a member's clock differs more from the others', there is a warning. Nothing depends on it."""
+_USABLE_CLOCK_ERROR_MS = 5000
+"""If clocks differ more, the time in an entry says nothing about its age."""
 _EXPLAIN_A_PROBLEM = {"state-diverged", "disk-full", "disk-stalled"}
+_LATELY_MS = 60_000
+"""A large message that is lost blocks its connection, so its recipient is silent in between."""
 _EXPLAIN_A_LAG = {
     *_EXPLAIN_A_PROBLEM,
     *("member-down", "member-refused", "member-not-joined", "link-down"),
@@ -20,15 +26,26 @@ _EXPLAIN_A_LAG = {
 
 
 def wrong_clocks(reports: Mapping[str, NodeReport]) -> dict[str, str]:
-    """A sentence for each member whose clock differs from most others."""
+    """A sentence for each member whose clock differs from most others. If most do not agree, nobody
+    knows which is wrong, and the sentence is for CLUSTER."""
     clocks = sorted(report.time_ms for report in reports.values())
     errors = {name: each.time_ms - clocks[(len(clocks) - 1) // 2] for name, each in reports.items()}
+    wrong = {name: ms for name, ms in errors.items() if abs(ms) > MAX_CLOCK_ERROR_MS}
+    if 2 * len(wrong) >= len(reports):
+        return {
+            CLUSTER: f"the clocks of {', '.join(sorted(reports))} differ by up to"
+            f" {_spread_ms(reports) / 1000:.1f} s: check each with timedatectl"
+        }
     return {
         name: f"its clock is {abs(ms) / 1000:.1f} s {'ahead of' if ms > 0 else 'behind'} the other"
         " members': check it with timedatectl"
-        for name, ms in errors.items()
-        if abs(ms) > MAX_CLOCK_ERROR_MS
+        for name, ms in wrong.items()
     }
+
+
+def _spread_ms(reports: Mapping[str, NodeReport]) -> int:
+    clocks = [report.time_ms for report in reports.values()]
+    return max(clocks) - min(clocks)
 
 
 class Diagnosis:
@@ -59,12 +76,18 @@ class Diagnosis:
 
     def findings(self) -> tuple[Finding, ...]:
         found = [each for vitals in self._vitals.values() for each in vitals.findings]
+        if _spread_ms(self._reports) <= _USABLE_CLOCK_ERROR_MS:
+            found += [each for vitals in self._vitals.values() for each in vitals.by_clock]
+        too_large = list(links.too_large(self._vitals))
         explained = {each.subject for each in found if each.code in _EXPLAIN_A_PROBLEM}
+        explained |= {each.subject for each in too_large}
+        found += too_large
         for member in self._status.members:
             if member.name not in explained:
                 found += self._member(member)
         found += [*self._quorum(), *self._differences()]
         stopped = {each.subject for each in found if each.code in _EXPLAIN_A_LAG}
+        stopped |= {each.subject for each in too_large}
         implied = {("follower-behind", name) for name in stopped}
         implied |= {("disk-low", each.subject) for each in found if each.code == "disk-full"}
         return ordered(each for each in found if (each.code, each.subject) not in implied)
@@ -80,16 +103,29 @@ class Diagnosis:
         elif status.removed or not status.members:
             yield finding("not-a-member", status.node, reason, _journal(status.node), status.node)
         elif status.voters > 1 and not self._refusing and self._reports.keys() == {status.node}:
-            cause = f"{reason}. If the others run, a network partition has isolated {status.node}"
-            yield finding("no-quorum", CLUSTER, cause, "ip route; nft list ruleset", status.node)
+            yield self._isolated(reason)
         elif len(working) < status.quorum:
             other = next((m.name for m in status.members if m.voter and not m.reachable), None)
             yield finding("no-quorum", CLUSTER, reason, "raftctl doctor", other)
         else:
-            drained = [each.name for each in working if each.drained]
-            may_lead = any(each.priority and not each.drained for each in working)
-            command = f"undrain {drained[0]}" if drained and not may_lead else "explain"
-            yield finding("no-leader", CLUSTER, reason, f"raftctl {command}")
+            yield finding("no-leader", CLUSTER, reason, "raftctl explain")
+
+    def _isolated(self, reason: str) -> Finding:
+        asked = self._status.node
+        for member in self._status.members:
+            trouble = self._trouble(asked, member)
+            if (known := links.remedy(asked, member, trouble)) is not None:
+                cause = f"{reason}. {member.name} at {trouble}; {known.advice}"
+                return finding("no-quorum", CLUSTER, cause, known.command, known.on)
+        cause = f"{reason}. If the others run, a network partition has isolated {asked}"
+        return finding("no-quorum", CLUSTER, cause, "ip route", asked)
+
+    def _trouble(self, source: str, member: MemberStatus) -> str:
+        """What `source` knows about its calls to the member, if anything."""
+        return self._vitals[source].troubles.get(member.name, "") if source in self._vitals else ""
+
+    def _link(self, source: str, member: MemberStatus, although: str) -> Finding:
+        return links.link_down(source, member, self._trouble(source, member), although)
 
     def _tolerance(self, working: list[str]) -> Iterator[Finding]:
         """A voter that answers this node is no help if it does not answer the leader. One or two
@@ -126,15 +162,25 @@ class Diagnosis:
         leader = self._status.leader or ""
         unanswered_ms = self._answered_ms.get(name, 0) - self._moment_ms
         if heard.get(leader, self._silence_ms) < min(unanswered_ms, self._silence_ms):
-            return _link(leader, member, f"its messages reach {leader} (a one-way partition)")
+            return self._link(leader, member, f"its messages reach {leader} (a one-way partition)")
         for witness in sorted(heard, key=lambda each: each != asked):
             if heard[witness] < self._moment_ms:
                 kind = "one-way" if witness == asked else "partial"
-                return _link(asked, member, f"its messages reach {witness} (a {kind} partition)")
+                return self._link(
+                    asked, member, f"its messages reach {witness} (a {kind} partition)"
+                )
+        if loses_large(self._trouble(leader, member)) and heard.get(leader, 0) < _LATELY_MS:
+            return self._link(leader, member, "it runs")
+        calls = min(heard.values(), default=self._silence_ms) < self._silence_ms
+        if calls and origin_in(self._trouble(asked, member)):
+            return self._link(asked, member, "it runs")
         cause = "does not answer"
         if heard:
             cause += f", last heard {duration(min(heard.values()))} ago"
         why = member.problem or "the network drops its packets, or its host or process hangs"
+        if is_unresolved(why) and (known := links.remedy(asked, member, why)):
+            cause += f": {why}; {known.advice}"
+            return finding("member-down", name, cause, known.command, known.on)
         return finding("member-down", name, f"{cause}: {why}", "raftctl doctor", name)
 
     def _links_to(self, member: MemberStatus) -> Iterator[Finding]:
@@ -145,14 +191,16 @@ class Diagnosis:
             failing.insert(0, self._leader.name)
         for other in failing:
             if name == asked:
-                yield _link(other, member, f"its messages reach {other} (a one-way partition)")
-            elif other != asked:
-                yield _link(other, member, f"{asked} can (a partial partition)")
+                yield self._link(other, member, f"its messages reach {other} (a one-way partition)")
+            elif other != asked or loses_large(self._trouble(other, member)):
+                yield self._link(other, member, f"{asked} can (a partial partition)")
 
     def _differences(self) -> Iterator[Finding]:
         reports = self._reports
         for name, cause in wrong_clocks(reports).items():
-            yield finding("clock-wrong", name, cause, "timedatectl", name)
+            yield finding(
+                "clock-wrong", name, cause, "timedatectl", name if name in reports else None
+            )
         if versions := _variety({name: each.version for name, each in reports.items()}):
             oldest = min(reports.values(), key=lambda each: _numbers(each.version)).name
             cause = f"raftd is {versions}: upgrade and restart the older nodes"
@@ -164,14 +212,6 @@ class Diagnosis:
                 odd = min(sorted(values), key=lambda name: [*values.values()].count(values[name]))
                 cause = f"is {variety}: set one value, and restart the nodes that change"
                 yield finding("limits-mixed", key, cause, f"editor /etc/raftd/{odd}.toml", odd)
-
-
-def _link(source: str, member: MemberStatus, although: str) -> Finding:
-    cause = (
-        f"{source} cannot reach it at {member.address}, although {although}: check firewalls and"
-        " routes"
-    )
-    return finding("link-down", member.name, cause, "nft list ruleset", member.name)
 
 
 def _variety(values: Mapping[str, str]) -> str | None:

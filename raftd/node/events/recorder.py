@@ -53,6 +53,7 @@ class Recorder:
         self._has_problem = False
         self._problem_since: float | None = None
         core.health.on_change = self._health_changed
+        peers.clones.on_found = self._clone_found
 
     def unplanned_elections(self, seconds: float) -> int:
         """How many leaders were replaced in the last `seconds` because something failed."""
@@ -85,6 +86,10 @@ class Recorder:
     def failed(self, text: str) -> None:
         if not self._repeats("failed"):
             self._add("failed", text=text)
+
+    def _clone_found(self, name: str, address: str) -> None:
+        if not self._repeats("clone"):
+            self._add("clone", text=f"a copy of {name} at {address}")
 
     # ---- leaders
 

@@ -18,7 +18,7 @@ import trio
 from raftd.config.credentials import CredentialsError
 from raftd.errors import CallFailed
 from raftd.node.admin.members import Members
-from raftd.node.admin.poll import poll
+from raftd.node.admin.poll import agreed_time_ms, poll
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.raft.configuration import MemberKeys, Roster
@@ -84,7 +84,7 @@ class Renewal:
         keyring = self._store.keyring
         new = keyring.next_key
         if len(listed) == 1:
-            if (reason := self._open_token()) is not None:
+            if (reason := await self._open_token()) is not None:
                 return reason
             if new is None:
                 new = await self._core.scheduler.in_thread(self._store.new_key, self._state.name)
@@ -94,7 +94,7 @@ class Renewal:
             return await self._commit(listed, (keyring.certificate,))
         if late := await self._without(roster):
             return f"waits for {', '.join(late)}, which must be started or removed"
-        if (reason := self._open_token()) is not None:
+        if (reason := await self._open_token()) is not None:
             return reason
         await self._trusted.save(key=new, next_key=None, since_ms=self._now_ms())
         self._show_saved_key()
@@ -116,10 +116,14 @@ class Renewal:
         saved = {name: min(each.applied_index, each.last_index) for name, each in reports.items()}
         return [name for name in others if saved.get(name, 0) < roster.index]
 
-    def _open_token(self) -> str | None:
-        """A token has the fingerprints from when it was made."""
+    async def _open_token(self) -> str | None:
+        """A token has the fingerprints from when it was made. A wrong clock may be the reason for
+        this renewal, so it alone does not show that a token has expired."""
+        now_ms = self._now_ms()
+        if any(not keys.certificates for keys in self._state.configuration.keys.values()):
+            now_ms = await agreed_time_ms(self._core, self._peers)
         for name, keys in self._state.configuration.keys.items():
-            if not keys.certificates and keys.token and keys.token.is_valid(self._now_ms()):
+            if not keys.certificates and keys.token and keys.token.is_valid(now_ms):
                 return f"waits until {name} has joined, or its token has expired"
         return None
 

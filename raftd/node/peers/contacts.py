@@ -4,7 +4,8 @@ The addresses come from the log. Those in the configuration file are used only u
 changed for the first time, and by a new node, which does not know the others yet. This node asks
 every new member for its id. So a member cannot come back with an empty disk and be taken for the
 one that promised its votes and entries. If a node hears from no leader, it asks the others whether
-it is still a member.
+it is still a member. A follower also calls its leader from time to time, which so learns that it
+can be reached (raftd.node.admin.leadership).
 """
 
 from __future__ import annotations
@@ -110,6 +111,9 @@ class Contacts:
             if self._hears_no_leader(now) and now - asked >= LEADERLESS * self._timeout:
                 asked = now
                 unknown = list(self.addresses)
+            leader = self._state.leader or ""
+            if leader in self.addresses and leader not in unknown:
+                unknown.append(leader)
             async with trio.open_nursery() as nursery:
                 for name in unknown:
                     nursery.start_soon(self._ask, name)

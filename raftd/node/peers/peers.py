@@ -7,7 +7,7 @@ whether this node accepts it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 import trio
@@ -26,6 +26,7 @@ from raftd.node.peers.admission import (
     Replaced,
     Unknown,
 )
+from raftd.node.peers.clones import Clones
 from raftd.node.peers.network import Network
 from raftd.node.peers.tracing import trace
 from raftd.node.peers.versions import Versions
@@ -34,7 +35,12 @@ from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Certified
-from raftd.wire.client_messages import ClientMessage, FailedResponse, RefusedResponse
+from raftd.wire.client_messages import (
+    ClientMessage,
+    CloneRequest,
+    FailedResponse,
+    RefusedResponse,
+)
 from raftd.wire.codec import DecodeError, Envelope
 
 _NOBODY = bytes(16)
@@ -63,6 +69,7 @@ class Peers:
         self._scheduler = core.scheduler
         self._admission = Admission(core.disk, core.state, core.scheduler)
         self.versions = Versions(core.disk)
+        self.clones = Clones(core, self._call_unadmitted)
         self._said: dict[str, set[str]] = {}
         """reasons that were logged in this minute, by member, or under "" for all other senders"""
         self._said_since = trio.current_time()
@@ -72,6 +79,8 @@ class Peers:
         """Members that refuse this node, and why."""
         self.heard: dict[str, float] = {}
         """When each member last sent a message, in trio's seconds."""
+        self.called: dict[str, float] = {}
+        """When each member last sent a request. A firewall may let only its answers through."""
         self.strangers = 0
         """How many messages were refused since the start."""
 
@@ -84,6 +93,7 @@ class Peers:
         for of in (self.refused, self.refused_by):
             of.pop(name, None)
         self.heard.pop(name, None)
+        self.called.pop(name, None)
 
     def trouble_with(self, name: str) -> str | None:
         """Return why this node cannot connect to the member, if that is known."""
@@ -116,6 +126,10 @@ class Peers:
         """Send a message and return the answer. Fails with Unreachable or PeerRefused, at the
         latest after `timeout` seconds. `bulk` is for large messages, so that others need not
         wait."""
+        if not self.clones.may_call(peer):
+            return self._scheduler.in_task(
+                self._call_later, peer, message, timeout, bulk, failures=(Unreachable, PeerRefused)
+            )
         answer: Promise[AnyMessage] = Promise()
 
         def arrived(carried: Promise[bytes]) -> None:
@@ -143,6 +157,31 @@ class Peers:
         request = self.versions.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk).when_done(arrived)
         return answer
+
+    async def _call_later(
+        self, peer: str, message: AnyMessage, timeout: float, bulk: bool
+    ) -> AnyMessage:
+        """After the member has said that this node is no copy."""
+        deadline = trio.current_time() + timeout
+        with trio.move_on_at(deadline):
+            await self.clones.clear(peer)
+        left = deadline - trio.current_time()
+        if left <= 0 or not self.clones.may_call(peer):
+            why = self.trouble_with(peer) or "it does not answer"
+            raise Unreachable(f"{peer} is not connected: {why}", sent=False)
+        return await self.call(peer, message, left, bulk=bulk)
+
+    async def _call_unadmitted(self, peer: str, message: AnyMessage, timeout: float) -> AnyMessage:
+        """Neither side remembers the other. Raises Unreachable."""
+        request = self.versions.encode(self._envelope(peer, message))
+        try:
+            return self.versions.decode(await self._network.call(peer, request, timeout)).message
+        except DecodeError as error:
+            raise Unreachable(str(error)) from error
+
+    async def _answer_unadmitted(self, envelope: Envelope, origin: str) -> bytes | None:
+        answer = await self.clones.answer(envelope, origin)
+        return self.versions.encode(_anonymous(self._envelope(envelope.sender, answer)))
 
     def _is_known(self, envelope: Envelope, expected: str) -> bool:
         """Whether the sender is already known, and neither side refuses the other."""
@@ -199,12 +238,16 @@ class Peers:
         if not self.trusted.vouches(certified, envelope):
             self._refuse(None, f"a node without its certificate claims to be {envelope.sender}")
             return Promise.done(None)
+        if isinstance(envelope.message, CloneRequest):
+            origin = self._network.caller()
+            return self._scheduler.in_task(self._answer_unadmitted, envelope, origin)
         if self._is_known(envelope, envelope.sender):
             return self._answer(envelope, handler)
         return self._scheduler.in_task(self._check_and_answer, envelope, handler)
 
     def _answer(self, envelope: Envelope, handler: Handler) -> Promise[bytes | None]:
         reply: Promise[bytes | None] = Promise()
+        self.called[envelope.sender] = self.heard[envelope.sender]
 
         def wrap(answer: Promise[AnyMessage | None]) -> None:
             message = answer.result()
@@ -232,12 +275,10 @@ class Peers:
             removed_at = self._state.commit_index if isinstance(error, Removed) else 0
             answer = self._envelope(envelope.sender, RefusedResponse(str(error), removed_at))
             if not self._admission.may_know(envelope):
-                answer = msgspec.structs.replace(
-                    answer, cluster_id=_NOBODY, node_id=_NOBODY, incarnation=0, recipient_id=b""
-                )
+                answer = _anonymous(answer)
             return self.versions.encode(answer)
         except DiskFull as error:
-            log.warning("cannot save the identity of %s: %s", envelope.sender, error)
+            self._say("", f"cannot save the identity of {envelope.sender}: {error}")
             return None
         return await self._answer(envelope, handler)
 
@@ -285,7 +326,7 @@ class Peers:
                     msgspec.structs.replace(standing, removed_at=removed_at),
                 )
             except DiskFull as error:
-                log.warning("cannot save that this node was removed: %s", error)
+                self._say("", f"cannot save that this node was removed: {error}")
         self._raft.removed()
 
     def _refused_by(self, peer: str, reason: str) -> None:
@@ -303,11 +344,21 @@ class Peers:
             if self.refused.get(member) == reason:
                 return
             self.refused[member] = reason
+        about = events.fields("peer-refused", peer=sender or "")
+        self._say(member, f"refused a message: {reason}", about)
+
+    def _say(self, member: str, text: str, about: Mapping[str, object] | None = None) -> None:
+        """Log a warning that each message could cause, but only once a minute."""
         if trio.current_time() - self._said_since >= 60:
             self._said_since = trio.current_time()
             self._said.clear()
         said = self._said.setdefault(member, set())
-        if reason not in said and len(said) < MAX_SAID:
-            said.add(reason)
-            about = events.fields("peer-refused", peer=sender or "")
-            log.warning("refused a message: %s", reason, extra=about)
+        if text not in said and len(said) < MAX_SAID:
+            said.add(text)
+            log.warning("%s", text, extra=about)
+
+
+def _anonymous(envelope: Envelope) -> Envelope:
+    return msgspec.structs.replace(
+        envelope, cluster_id=_NOBODY, node_id=_NOBODY, incarnation=0, recipient_id=b""
+    )

@@ -56,9 +56,9 @@ class Answers:
             case ForwardRequest():
                 promise = self._forwarding.handle(sender, message)
             case ReadIndexRequest():
-                promise = self._reads.handle_read_index(message, sender)
+                promise = self._reads.tickets.handle(message, sender)
             case KeepAliveRequest():
-                promise = self._leases.handle_keep_alive(message)
+                promise = self._leases.handle_keep_alive(message, sender)
             case AgeRequest():
                 promise = self._leases.handle_age(message)
             case ReportRequest():

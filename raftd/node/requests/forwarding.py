@@ -1,17 +1,20 @@
 """Appends the commands that other nodes forward to their leader: `Forwarding.handle`.
 
 A node that gets no answer sends its batch again. No command may enter the log twice, so the leader
-accepts a batch only in the term that it names, and remembers the last batch of each node.
+accepts a batch only in the term that it names, and remembers the last batches of each node. They
+enter the log in the order of their numbers: one that overtakes its predecessor waits for it.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 
 from raftd.errors import Busy, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.entry_size import EntrySize
+from raftd.raft import overlap
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -21,57 +24,111 @@ from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
 Answer = Promise[ForwardResponse | None]
 
+OVERTAKER_WAIT = 0.05
+"""Seconds for which a batch waits for its predecessor."""
+
 
 class _Batch:
     """A batch in this leader's log, from index `first` on."""
 
-    __slots__ = ("answer", "count", "first", "number", "results", "run")
+    __slots__ = ("answer", "count", "first", "is_promise_due", "number", "results", "sender")
 
-    def __init__(self, request: ForwardRequest, first: int) -> None:
-        self.run = request.run
+    def __init__(self, sender: str, request: ForwardRequest, first: int) -> None:
+        self.sender = sender
         self.number = request.number
         self.first = first
         self.count = len(request.commands)
         self.results: list[bytes] = []
+        self.is_promise_due = False
         self.answer: Answer = Promise()
+        """To the newest request for this batch."""
+
+    @property
+    def is_applied(self) -> bool:
+        return len(self.results) == self.count
 
     def applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
         """Take the results that belong to it. With the last one, it can be answered."""
         done = len(self.results)
         start = self.first + done - entries[0].index
         self.results += results[start : start + self.count - done]
-        if len(self.results) == self.count:
+        if self.is_applied:
             self.answer.set(ForwardResponse(tuple(self.results)))
+
+    def ask_again(self) -> Answer:
+        """The earlier answer was lost, or was a promise that the sender cannot use."""
+        if self.is_applied:
+            return Promise.done(ForwardResponse(tuple(self.results)))
+        self.answer.set(None)
+        self.answer, self.is_promise_due = Promise(), False
+        return self.answer
+
+
+class _Sender:
+    """What one run of a node has sent in this term."""
+
+    def __init__(self, run: int) -> None:
+        self.run = run
+        self.number = 0
+        """Of its last batch in the log."""
+        self.recent: deque[_Batch] = deque(maxlen=overlap.MAX_ROUNDS)
+        self.overtakers: dict[int, tuple[ForwardRequest, Answer]] = {}
+        """Batches that wait, by the number of their predecessor."""
 
 
 class Forwarding:
     def __init__(self, core: Core, applier: Applier) -> None:
         self._raft = core.raft
         self._state = core.state
+        self._scheduler = core.scheduler
         self._size = EntrySize(core)
         self._machine = core.machine
         self._term = 0
-        self._last: dict[str, _Batch] = {}
-        """The last batch that each node has sent in this term."""
+        self._senders: dict[str, _Sender] = {}
+        self._open: list[_Batch] = []
+        """The batches that are not applied yet."""
         applier.on_applied.append(self._applied)
         applier.on_skipped.append(self._give_up)
 
-    def handle(self, sender: str, request: ForwardRequest) -> Answer:
+    def handle(self, name: str, request: ForwardRequest) -> Answer:
         """Fails with NoQuorum, Busy or Refused if this request has no effect. Then an earlier one
         with the same batch may still have one."""
         if not self._leads(request.term):
             return Promise.failed(NoQuorum(f"{self._state.name} does not lead term {request.term}"))
         if request.term != self._term:
             self._give_up()
-            self._term, self._last = request.term, {}
-        last = self._last.get(sender)
-        if last is None or last.run != request.run or last.number < request.number:
-            return self._append(sender, request)
-        if last.number == request.number and last.answer.is_done:
-            return last.answer
-        return Promise.done(None)
+            self._term, self._senders = request.term, {}
+        sender = self._senders.get(name)
+        if sender is None or sender.run != request.run:
+            sender = self._senders[name] = _Sender(request.run)
+        if request.number <= sender.number:
+            known = [batch for batch in sender.recent if batch.number == request.number]
+            return known[0].ask_again() if known else Promise.done(None)
+        if request.after > sender.number:
+            return self._hold(sender, request)
+        answer = self._append(name, sender, request)
+        if sender.number in sender.overtakers:
+            held, its_answer = sender.overtakers.pop(sender.number)
+            self.handle(name, held).when_done(its_answer.follow)
+        return answer
 
-    def _append(self, sender: str, request: ForwardRequest) -> Answer:
+    def _hold(self, sender: _Sender, request: ForwardRequest) -> Answer:
+        """nng's threads deliver what arrives together in any order."""
+        missing = NoQuorum("an earlier batch has not arrived")
+        if request.after in sender.overtakers:
+            return Promise.failed(missing)
+        answer: Answer = Promise()
+        held = sender.overtakers[request.after] = (request, answer)
+
+        def refuse() -> None:
+            if sender.overtakers.get(request.after) is held:
+                del sender.overtakers[request.after]
+                answer.fail(missing)
+
+        self._scheduler.at(self._scheduler.now + OVERTAKER_WAIT, refuse)
+        return answer
+
+    def _append(self, name: str, sender: _Sender, request: ForwardRequest) -> Answer:
         if self._state.transfer is not None:
             return Promise.failed(NoQuorum("leadership is being handed over"))
         size = max(map(len, request.commands), default=0)
@@ -84,22 +141,39 @@ class Forwarding:
             first, _ = self._raft.propose(request.commands)
         except algorithm.Busy as error:
             return Promise.failed(Busy(str(error)))
-        if sender in self._last:
-            self._last[sender].answer.set(None)
-        self._last[sender] = batch = _Batch(request, first)
+        batch = _Batch(name, request, first)
+        batch.is_promise_due = request.wants_promise and self._raft.expect_promise(name)
+        sender.number = request.number
+        sender.recent.append(batch)
+        self._open.append(batch)
         return batch.answer
 
+    def saved(self) -> None:
+        """This node has saved more of its log: give the promises that are due."""
+        if not self._open or not self._leads(self._term):
+            return
+        for batch in self._open:
+            last = batch.first + batch.count - 1
+            if batch.is_promise_due and self._raft.promise(batch.sender, last):
+                batch.is_promise_due = False
+                batch.answer.set(ForwardResponse((), last))
+
     def _applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
-        if self._last and not self._leads(self._term):
+        if not self._open:
+            return
+        if not self._leads(self._term):
             self._give_up()
-        for batch in self._last.values():
-            if not batch.answer.is_done:
-                batch.applied(entries, results)
+        for batch in self._open:
+            batch.applied(entries, results)
+        self._open = [batch for batch in self._open if not batch.is_applied]
 
     def _leads(self, term: int) -> bool:
         return self._state.role is LEADER and self._state.current_term == term
 
     def _give_up(self) -> None:
         """Answer nothing. The senders find the results in what they apply themselves."""
-        for batch in self._last.values():
+        given_up, self._open = self._open, []
+        for batch in given_up:
             batch.answer.set(None)
+        for sender in self._senders.values():
+            sender.recent.clear()

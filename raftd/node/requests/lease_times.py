@@ -27,6 +27,9 @@ LEARNED_A_SECOND = 1000
 """Leases. If there are more, they are read only once a second, however short one of them is."""
 AGE_INTERVAL = 60.0
 """Seconds after which the ages of long leases are written down again."""
+AGE_PART = 4
+"""Early in a term they are written sooner: after this part of the term so far. So most of a short
+term counts, too."""
 
 
 def is_long(lease: Lease) -> bool:
@@ -55,7 +58,7 @@ class LeaseTimes:
         self._first_end = -math.inf
         """No lease is over before this time."""
         self._looked = -math.inf
-        self._aged = now
+        self._began = self._aged = now
 
     def may_learn(self, now: float) -> bool:
         """Whether it is time to read all leases again."""
@@ -134,8 +137,9 @@ class LeaseTimes:
         self._ends |= dict.fromkeys([lease.id for lease in leases], index)
 
     def ages(self, now: float) -> list[tuple[Lease, int]]:
-        """Once a minute, all long leases and their ages in milliseconds."""
-        if now - self._aged < AGE_INTERVAL:
+        """When it is time to write them down, all long leases and their ages in milliseconds."""
+        interval = min(AGE_INTERVAL, max(TICK, (self._aged - self._began) / AGE_PART))
+        if now - self._aged < interval:
             return []
         self._aged = now
         return [

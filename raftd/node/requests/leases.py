@@ -7,12 +7,13 @@ never shorter:
 * A holder relies on its lease for one TTL after it *sent* the newest keep-alive that was answered.
   The leader counts from when it *received* that, and waits for 1 % and 1 s more. With a TTL under
   7 s, that second shrinks in proportion.
-* The leader answers when a majority has confirmed, after the keep-alive came, that it still leads.
-  So every later leader begins to count after that.
+* The leader answers when a majority has confirmed, after the keep-alive was sent, that it still
+  leads. So every later leader begins to count after that.
 * The entry that ends a lease only has an effect in the term of the leader that proposed it.
 
 With "full time again", a lease of some days might never end. So the state has the age of long
-leases. The leader writes it down once a minute, and whenever such a lease is kept alive.
+leases. The leader writes it down once a minute, more often early in its term, and whenever such a
+lease is kept alive.
 """
 
 from __future__ import annotations
@@ -43,7 +44,6 @@ from raftd.wire.client_messages import (
     AgeResponse,
     KeepAliveRequest,
     KeepAliveResponse,
-    ReadIndexRequest,
 )
 
 T = TypeVar("T")
@@ -74,7 +74,9 @@ class Leases:
     def keep_alive(self, ids: Iterable[int], timeout: float) -> Promise[KeepAliveResponse]:
         """Tell the leader that these leases are still needed. If this fails, nobody may rely on
         them for longer than before."""
-        request = KeepAliveRequest(tuple(ids), int(timeout * 1000))
+        witness = self._core.raft.witness()
+        timeout_ms = int(timeout * 1000)
+        request = KeepAliveRequest(tuple(ids), timeout_ms, witness.term, witness.saved_index)
         return at_leader(
             self._core, self._peers, request, self.handle_keep_alive, KeepAliveResponse, timeout
         )
@@ -139,26 +141,33 @@ class Leases:
             ages = tuple((lease.id, lease.granted, age_ms) for lease, age_ms in aged)
             self._append(LeaseAge(times.term, ages))
 
-    def handle_keep_alive(self, request: KeepAliveRequest) -> Promise[KeepAliveResponse]:
+    def handle_keep_alive(
+        self, request: KeepAliveRequest, sender: str = ""
+    ) -> Promise[KeepAliveResponse]:
         """Fails with NoQuorum if it is not certain that this node leads, and so also if it has not
         applied the first entry of its term in time."""
-        return attempt(self._core, self._keep_alive, request)
+        return attempt(self._core, self._keep_alive, request, sender)
 
-    async def _keep_alive(self, request: KeepAliveRequest) -> KeepAliveResponse:
+    async def _keep_alive(self, request: KeepAliveRequest, sender: str) -> KeepAliveResponse:
         with trio.move_on_after(request.timeout_ms / 1000):
             await self._applier.when_applied(self._state.term_start_index)
             times = self._count()
             if times is not None:
-                return await self._confirm(times, request)
+                return await self._confirm(times, request, sender)
         raise NoQuorum(f"{self._state.name} could not confirm in time that it leads")
 
-    async def _confirm(self, times: LeaseTimes, request: KeepAliveRequest) -> KeepAliveResponse:
+    async def _confirm(
+        self, times: LeaseTimes, request: KeepAliveRequest, sender: str
+    ) -> KeepAliveResponse:
         times.renew(request.ids, trio.current_time())
         others = {id_ for id_ in request.ids if not times.is_alive(id_)}
         end_index = times.end_index(others)
-        read_index = await self._ask_majority(request.timeout_ms)
+        may_lag = self._state.promised_index > self._state.commit_index
+        read_index = await self._ask_majority(request, sender, needs_index=bool(others))
         if not others:
             return KeepAliveResponse((), ())
+        if may_lag:  # a follower may have told a client that its lease was revoked
+            await self._applier.when_applied(read_index)
         await self._applier.when_applied(end_index)
         leases = await self._look_up(others, read_index)
         if aged := [lease for lease in leases if is_long(lease) and not lease.closed]:
@@ -170,9 +179,11 @@ class Leases:
         chosen = [(lease.id, lease.ttl_ms) for lease in alive if lease.id != lease.granted]
         return KeepAliveResponse(tuple(gone), tuple(closed), tuple(chosen))
 
-    async def _ask_majority(self, timeout_ms: int) -> int:
+    async def _ask_majority(
+        self, request: KeepAliveRequest, sender: str, *, needs_index: bool
+    ) -> int:
         """Return the read index when a majority has confirmed that this node still leads now."""
-        confirmed = await self._reads.handle_read_index(ReadIndexRequest(timeout_ms))
+        confirmed = await self._reads.tickets.ask(request, sender, needs_index=needs_index)
         if confirmed.index is None:
             raise NoQuorum(f"{self._state.name} no longer leads")
         return confirmed.index

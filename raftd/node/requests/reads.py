@@ -1,6 +1,6 @@
 """Linearizable reads: get a read index from the leader, wait until it is applied, then read.
 
-Reads that come while one round is under way share the next one. An answer may have a megabyte, so
+Reads that cannot start a round at once share the next one. An answer may have a megabyte, so
 answers are made a few at a time, and only when the client has room for them.
 """
 
@@ -20,11 +20,10 @@ from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import NO_LEADER, ask, at_leader
 from raftd.node.requests.lanes import NODE, THREADS, Floor, Lane, Reader
+from raftd.node.requests.tickets import Tickets
+from raftd.raft import overlap
 from raftd.raft.pacing import HURRY
-from raftd.raft.raft import NotLeader
-from raftd.raft.update import ReadReady
 from raftd.scheduler.promise import Promise
-from raftd.scheduler.scheduler import Timer
 from raftd.scheduler.sweep import Sweep
 from raftd.scheduler.turns import Turns
 from raftd.state_machine.kv.queries import is_range
@@ -69,8 +68,9 @@ class Reads:
         self._round_timeout = core.settings.raft.election_timeout[0]
         self._queue: list[_Read] = []
         """reads for the next round"""
-        self._is_asking = False
-        """Whether a round is under way."""
+        self._rounds = 0
+        """Those that are under way."""
+        self._asked_at = -math.inf
         self.waiting: dict[_Read, None] = {}
         """Reads that have no answer yet, and a client that has room for one."""
         self._sweep = Sweep(core.scheduler, self._expire)
@@ -82,7 +82,7 @@ class Reads:
         """Reads that need a thread."""
         self._threads = dict.fromkeys(Lane, 0)
         self._hurried_until = -math.inf
-        self._tickets: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
+        self.tickets = Tickets(core)
 
     def read(
         self,
@@ -156,30 +156,40 @@ class Reads:
 
     def _ask_for_index(self) -> None:
         """Start one round for all reads that have arrived."""
-        if self._is_asking or not self._queue:
+        if not self._queue or not self._may_ask():
             return
-        self._is_asking = True
+        self._rounds += 1
+        self._asked_at = self._scheduler.now
         batch, self._queue = self._queue, []
-        request = ReadIndexRequest(int(self._round_timeout * 1000))
         at_leader(
             self._core,
             self._peers,
-            request,
-            self.handle_read_index,
+            self._request(),
+            self.tickets.handle,
             ReadIndexResponse,
             self._round_timeout,
         ).when_done(partial(self._has_index, batch))
+
+    def _may_ask(self) -> bool:
+        if not self._rounds:
+            return True
+        age = self._scheduler.now - self._asked_at
+        return self._state.has_shortcuts and overlap.may_start(self._rounds, len(self.waiting), age)
+
+    def _request(self) -> ReadIndexRequest:
+        """It serves only the reads that have arrived before this call."""
+        witness = self._core.raft.witness()
+        return ReadIndexRequest(int(self._round_timeout * 1000), witness.term, witness.saved_index)
 
     def hurry(self) -> None:
         """A leader sends at once to a follower that has asked for a read index lately."""
         now, leader = self._scheduler.now, self._state.leader
         if now >= self._hurried_until and leader is not None and leader != self._state.name:
             self._hurried_until = now + HURRY / 2
-            request = ReadIndexRequest(int(self._round_timeout * 1000))
-            ask(self._peers, leader, request, ReadIndexResponse, self._round_timeout)
+            ask(self._peers, leader, self._request(), ReadIndexResponse, self._round_timeout)
 
     def _has_index(self, batch: list[_Read], response: Promise[ReadIndexResponse]) -> None:
-        self._is_asking = False
+        self._rounds -= 1
         index = response.result().index if response.error is None else None
         if index is None:
             self._ask_again(batch)
@@ -197,27 +207,6 @@ class Reads:
         self._queue = [read for read in batch if not read.is_done] + self._queue
         if self._queue:
             self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self._ask_for_index)
-
-    def handle_read_index(
-        self, request: ReadIndexRequest, sender: str = ""
-    ) -> Promise[ReadIndexResponse]:
-        """Return the read index, on the leader. There is none if this node no longer leads, or if
-        no majority confirms in time that it does."""
-        try:
-            ticket = self._core.raft.read_index(sender)
-        except NotLeader:
-            return Promise.done(_NO_INDEX)
-        response: Promise[ReadIndexResponse] = Promise()
-        late = trio.current_time() + request.timeout_ms / 1000
-        timer = self._scheduler.at(late, partial(response.set, _NO_INDEX))
-        self._tickets[ticket] = (timer, response)
-        return response
-
-    def ready(self, read: ReadReady) -> None:
-        """Pass on the algorithm's answer to a ticket."""
-        timer, response = self._tickets.pop(read.ticket)
-        timer.cancel()
-        response.set(ReadIndexResponse(read.index) if read.index is not None else _NO_INDEX)
 
     # ---- the answers
 
@@ -343,6 +332,3 @@ def _unreadable(error: Exception) -> Refused:
     log.error("a read failed unexpectedly", exc_info=error)
     reason = f"unexpected failure ({type(error).__name__}); the daemon's log has more"
     return Refused(reason, code=Code.INTERNAL)
-
-
-_NO_INDEX = ReadIndexResponse(None)

@@ -1,11 +1,11 @@
 """Brings clients' commands into the log, each exactly once: `Writes.propose`.
 
 Writes wait in a queue until there is a leader. If this node leads, it appends them to its log.
-Otherwise it sends them to the leader, one batch at a time. They may enter the log only in the term
-in which this happens. After that, the log decides what becomes of them:
+Otherwise it sends them to the leader in batches (batches.py). They may enter the log only in the
+term in which this happens. After that, the log decides what becomes of them:
 
 * This node applies the write, and answers the client. On a follower, the leader's answer with the
-  result is usually earlier.
+  result can be earlier.
 * This node applies an entry of a newer term, and has not applied the write. Terms never decrease
   along the log, so the write will never be applied. It goes back to the front of the queue.
 
@@ -18,10 +18,8 @@ in which they were proposed here.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from itertools import count
 
-import msgspec
 import trio
 
 from raftd.errors import Busy, NoQuorum, OutcomeUnknown, TooLarge
@@ -29,7 +27,8 @@ from raftd.node.applying.applier import Applier
 from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import NO_LEADER, ask
+from raftd.node.requests.asking import NO_LEADER
+from raftd.node.requests.batches import RETRY_INTERVAL, Batch, Batches
 from raftd.node.requests.entry_size import EntrySize
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
@@ -38,22 +37,10 @@ from raftd.scheduler.promise import Promise
 from raftd.scheduler.sweep import Sweep
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
-from raftd.wire.client_messages import MAX_FORWARDED, ForwardRequest, ForwardResponse
-
-RETRY_INTERVAL = 0.05
-"""Seconds until a leader that has not accepted a batch is asked again."""
+from raftd.wire.client_messages import MAX_FORWARDED
 
 LATE = "no majority has answered in time"
 TOO_MUCH = "earlier writes still wait for a majority (uncommitted_bytes); try again a little later"
-
-Batch = dict[bytes, Proposal]
-"""Writes by the id of their command, in their order."""
-
-
-class _Forwarded(msgspec.Struct, frozen=True):
-    leader: str
-    request: ForwardRequest
-    writes: Batch
 
 
 class Writes:
@@ -62,7 +49,6 @@ class Writes:
         self._state = core.state
         self._scheduler = core.scheduler
         self._machine = core.machine
-        self._peers = peers
         self._took = core.timings.commit.observe
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
@@ -74,11 +60,9 @@ class Writes:
         self._oldest: Proposal | None = None
         """The oldest write that waits. It is cached, because to find the first item of a dict is
         slow after many were removed."""
-        self._patience = core.settings.raft.election_timeout[1]
-        self._run = core.disk.identity.incarnation
-        self._ids = count((self._run % 2**31) << 32)
+        self._ids = count((core.disk.identity.incarnation % 2**31) << 32)
         """They begin with a random number, so they are unique in the cluster."""
-        self._batches = count(1)
+        self._batches = Batches(core, peers, self)
         self._queue: Batch = {}
         self._pauses = False
         """Whether the leader has just refused a batch."""
@@ -86,8 +70,6 @@ class Writes:
         """Writes that may be in the log."""
         self._sent_term = 0
         """The only term in which they can have entered it."""
-        self._forwarded: _Forwarded | None = None
-        """The message with them, if another node leads that term."""
         self._sweep = Sweep(core.scheduler, self._expire)
         applier.on_applied.append(self._applied)
         applier.on_skipped.append(self._skipped)
@@ -108,7 +90,7 @@ class Writes:
             return Promise.failed(Busy(TOO_MUCH))
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
-            self._scheduler.soon(self._carry)
+        self._scheduler.soon(self._carry)
         write = Proposal(id_, payload, self._scheduler.now, timeout, self._proposed_bytes)
         self._queue[id_] = write
         self._proposed_bytes += size
@@ -130,7 +112,7 @@ class Writes:
         leads = state.role is LEADER
         if not self._queue or self._pauses:
             return
-        if self._sent and not (leads and self._sent_term == state.current_term):
+        if self._sent and self._sent_term != state.current_term:
             return
         if leads:
             if state.transfer is None:
@@ -138,11 +120,10 @@ class Writes:
         elif state.leader is not None:
             self._forward(state.leader)
 
-    def _expect(self, writes: Batch, term: int, forwarded: _Forwarded | None = None) -> None:
+    def _expect(self, writes: Batch, term: int) -> None:
         """From now on these may be in the log."""
         self._sent |= writes
         self._sent_term = term
-        self._forwarded = forwarded
 
     def _expire(self, now: float) -> bool:
         """End the writes whose time is over. Returns whether others still wait."""
@@ -178,15 +159,11 @@ class Writes:
 
     def _forward(self, leader: str) -> None:
         """Send as many commands as one message can have."""
-        batch = self._take()
-        if not batch:
+        if not self._batches.has_room(len(self._sent) + len(self._queue)):
             return
-        term = self._state.current_term
-        commands = tuple([write.payload for write in batch.values()])
-        request = ForwardRequest(term, self._run, next(self._batches), commands)
-        forwarded = _Forwarded(leader, request, batch)
-        self._expect(batch, term, forwarded)
-        self._ask(forwarded, again=False)
+        if batch := self._take():
+            self._expect(batch, self._state.current_term)
+            self._batches.send(leader, batch)
 
     def _take(self) -> Batch:
         size = 0
@@ -201,43 +178,30 @@ class Writes:
                 batch[each] = write
         return batch
 
-    def _ask(self, forwarded: _Forwarded, *, again: bool) -> None:
-        leader, request = forwarded.leader, forwarded.request
-        if self._waits_for(forwarded) and self._state.current_term == request.term:
-            answer = ask(self._peers, leader, request, ForwardResponse, self._patience, bulk=True)
-            answer.when_done(partial(self._answered, forwarded, again))
+    # ---- what the leader says: see `batches.Owner`
 
-    def _waits_for(self, forwarded: _Forwarded) -> bool:
-        """Whether the leader's answer still matters."""
-        return self._forwarded is forwarded and bool(self._sent)
+    def waits_for(self, writes: Batch) -> bool:
+        return not self._sent.keys().isdisjoint(writes)
 
-    def _answered(
-        self, forwarded: _Forwarded, again: bool, answer: Promise[ForwardResponse]
-    ) -> None:
-        """If it is not certain what the leader has done, ask again: it appends a batch only once.
-        A refusal is certain only if the leader was asked once."""
-        if not self._waits_for(forwarded):
-            return
-        error = answer.error
-        if error is None:
-            self._done(forwarded, answer.result())
-        elif again or isinstance(error, OutcomeUnknown):
-            ask_again = partial(self._ask, forwarded, again=True)
-            self._scheduler.at(trio.current_time() + RETRY_INTERVAL, ask_again)
-        elif isinstance(error, NoQuorum):
-            self._pauses = True
-            self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
-            self._put_back()
-        else:
-            self._fail_sent(error)
-        self._scheduler.soon(self._carry)
-
-    def _done(self, forwarded: _Forwarded, response: ForwardResponse) -> None:
+    def done(self, writes: Batch, results: Sequence[bytes]) -> None:
         now = trio.current_time()
-        for each, result in zip(forwarded.writes, response.results, strict=False):
-            forwarded.writes[each].set(result)
+        for each, result in zip(writes, results, strict=False):
+            writes[each].set(result)
             if (write := self._sent.pop(each, None)) is not None:
                 self._took(now - write.began)
+        self._scheduler.soon(self._carry)
+
+    def failed(self, writes: Batch, error: Exception) -> None:
+        _fail_all(self._withdraw(writes), error)
+        self._scheduler.soon(self._carry)
+
+    def take_back(self, writes: Batch) -> None:
+        self._queue = self._withdraw(writes) | self._queue
+        self._pauses = True
+        self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
+
+    def _withdraw(self, writes: Batch) -> Batch:
+        return {each: self._sent.pop(each) for each in writes if each in self._sent}
 
     # ---- what the log says
 
@@ -277,13 +241,10 @@ class Writes:
 
     def _end_term(self) -> None:
         """No write that is left will be applied, because there are entries of a newer term."""
-        self._put_back()
-        self._scheduler.soon(self._carry)
-
-    def _put_back(self) -> None:
-        """These writes were certainly not done. They come before those that wait already."""
         self._queue = self._sent | self._queue
         self._sent = {}
+        self._batches.forget()
+        self._scheduler.soon(self._carry)
 
     def _fail_sent(self, error: Exception) -> None:
         sent, self._sent = self._sent, {}

@@ -1,5 +1,5 @@
-"""Moving from etcd and back, with its snapshot files.
+"""Moving from etcd, with its snapshot files.
 
-bbolt.py reads and writes the container, and snapshot.py what etcd keeps in it. importing.py and
-exporting.py translate between that and the key-value tables.
+bbolt.py reads the container, and snapshot.py what etcd keeps in it. importing.py fills the
+key-value tables from that. The writers are in raftd.etcd, because the port needs them too.
 """

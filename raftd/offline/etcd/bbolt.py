@@ -1,27 +1,24 @@
-"""The files of bbolt, etcd's database: `Reader` and `write`.
-
-A file consists of pages. Pages 0 and 1 are meta pages: the valid one with the higher transaction
-number names the root of a B+ tree. The values in that tree are buckets, which are trees again. A
-node of a tree has a header, an array of elements, and their keys and values. It may overflow into
-further pages. A small bucket has its only node inline, in its value. Numbers are little-endian.
-"""
+"""`Reader` reads the files of bbolt, etcd's database. raftd.etcd.bbolt describes them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from struct import Struct
+from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
-Pair = tuple[bytes, bytes]
+from raftd.etcd.bbolt import (
+    BRANCH,
+    BRANCH_ELEMENT,
+    BUCKET,
+    HEADER,
+    LEAF,
+    LEAF_ELEMENT,
+    MAGIC,
+    META,
+    VERSION,
+    Pair,
+    fnv1a,
+)
 
-_HEADER = Struct("<QHHI")  # page, kind, elements, further pages
-_META = Struct("<4sIIIQQQQQ")  # magic, version, page size, 0, root, 0, freelist, pages, transaction
-_BRANCH_ELEMENT = Struct("<IIQ")  # distance to the key, key size, child
-_LEAF_ELEMENT = Struct("<IIII")  # is a bucket, distance to the key, key size, value size
-_BUCKET = Struct("<Q8x")  # root; 0: inline
-_BRANCH, _LEAF, _META_PAGE, _FREELIST = 1, 2, 4, 16
-_MAGIC = bytes.fromhex("edda0ced")
-_VERSION = 2
 _PAGE_SIZES = [1 << bits for bits in range(9, 17)]
 _MAX_DEPTH = 64
 
@@ -31,8 +28,8 @@ class Malformed(ValueError):
 
 
 def begins_like_one(file: BinaryIO) -> bool:
-    file.seek(_HEADER.size)
-    return file.read(len(_MAGIC)) == _MAGIC
+    file.seek(HEADER.size)
+    return file.read(len(MAGIC)) == MAGIC
 
 
 class Reader:
@@ -41,12 +38,12 @@ class Reader:
     def __init__(self, file: BinaryIO, size: int) -> None:
         self._file = file
         self._size = size
-        self._page_size = _META.unpack(self._read(_HEADER.size, _META.size))[2]
+        self._page_size = META.unpack(self._read(HEADER.size, META.size))[2]
         if self._page_size not in _PAGE_SIZES:
             raise Malformed(f"its page size is {self._page_size}")
         valid = [meta for page in (0, 1) if (meta := self._meta(page))]
         if not valid:
-            raise Malformed(f"it has no valid meta page of bbolt's version {_VERSION}")
+            raise Malformed(f"it has no valid meta page of bbolt's version {VERSION}")
         seen: set[int] = set()
         self.buckets = dict(self._walk(self._node(max(valid)[1], seen), seen, 0))
 
@@ -72,22 +69,22 @@ class Reader:
 
     def _root(self, bucket: bytes, seen: set[int]) -> bytes:
         if (head := self.buckets.get(bucket)) is None:
-            return _HEADER.pack(0, _LEAF, 0, 0)
-        if len(head) < _BUCKET.size:
+            return HEADER.pack(0, LEAF, 0, 0)
+        if len(head) < BUCKET.size:
             raise Malformed(f"the bucket {bucket.decode()} is cut short")
-        (root,) = _BUCKET.unpack_from(head)
-        return self._node(root, seen) if root else head[_BUCKET.size :]
+        (root,) = BUCKET.unpack_from(head)
+        return self._node(root, seen) if root else head[BUCKET.size :]
 
     def _meta(self, page: int) -> tuple[int, int] | None:
         """The transaction and the root, if the page is valid."""
-        data = self._read(page * self._page_size + _HEADER.size, _META.size + 8)
-        magic, version, _, _, root, *_, transaction = _META.unpack_from(data)
-        is_valid = (magic, version, data[-8:]) == (_MAGIC, _VERSION, _fnv1a(data[:-8]))
+        data = self._read(page * self._page_size + HEADER.size, META.size + 8)
+        magic, version, _, _, root, *_, transaction = META.unpack_from(data)
+        is_valid = (magic, version, data[-8:]) == (MAGIC, VERSION, fnv1a(data[:-8]))
         return (transaction, root) if is_valid else None
 
     def _node(self, page: int, seen: set[int]) -> bytes:
         start = page * self._page_size
-        own, _, _, further = _HEADER.unpack(self._read(start, _HEADER.size))
+        own, _, _, further = HEADER.unpack(self._read(start, HEADER.size))
         node = self._read(start, (1 + further) * self._page_size)
         pages = range(page, page + 1 + further)
         if own != page or not seen.isdisjoint(pages):
@@ -98,19 +95,19 @@ class Reader:
     def _walk(
         self, node: bytes, seen: set[int], depth: int, only_last: bool = False
     ) -> Iterator[Pair]:
-        if len(node) < _HEADER.size or depth > _MAX_DEPTH:
+        if len(node) < HEADER.size or depth > _MAX_DEPTH:
             raise Malformed("a bucket is cut short or too deep")
-        page, kind, count, _ = _HEADER.unpack_from(node)
-        end = _HEADER.size + count * _LEAF_ELEMENT.size
-        if kind not in (_BRANCH, _LEAF) or end > len(node):
+        page, kind, count, _ = HEADER.unpack_from(node)
+        end = HEADER.size + count * LEAF_ELEMENT.size
+        if kind not in (BRANCH, LEAF) or end > len(node):
             raise Malformed(f"page {page} is not part of a tree")
-        elements = range(_HEADER.size, end, _LEAF_ELEMENT.size)
+        elements = range(HEADER.size, end, LEAF_ELEMENT.size)
         for element in elements[-1:] if only_last else elements:
-            if kind == _BRANCH:
-                child = _BRANCH_ELEMENT.unpack_from(node, element)[2]
+            if kind == BRANCH:
+                child = BRANCH_ELEMENT.unpack_from(node, element)[2]
                 yield from self._walk(self._node(child, seen), seen, depth + 1, only_last)
                 continue
-            _, distance, key_size, value_size = _LEAF_ELEMENT.unpack_from(node, element)
+            _, distance, key_size, value_size = LEAF_ELEMENT.unpack_from(node, element)
             key = element + distance
             value = key + key_size
             if key < end or value + value_size > len(node):
@@ -124,71 +121,3 @@ class Reader:
             if len(data := self._file.read(size)) == size:
                 return data
         raise Malformed(f"it ends before byte {start + size}")
-
-
-def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[Pair]], page_size: int = 4096) -> None:
-    """Write a database to the empty `file`. Each bucket's keys must ascend."""
-    file.seek(2 * page_size)
-    freelist = _append(file, page_size, _FREELIST, 0, b"")
-    heads = [
-        (name, _BUCKET.pack(_write_tree(file, page_size, buckets[name], of_buckets=False)))
-        for name in sorted(buckets)
-    ]
-    root = _write_tree(file, page_size, heads, of_buckets=True)
-    pages = file.tell() // page_size
-    file.seek(0)
-    for transaction in (0, 1):
-        meta = _META.pack(_MAGIC, _VERSION, page_size, 0, root, 0, freelist, pages, transaction)
-        _append(file, page_size, _META_PAGE, 0, meta + _fnv1a(meta))
-
-
-def _write_tree(file: BinaryIO, page_size: int, pairs: Iterable[Pair], *, of_buckets: bool) -> int:
-    """Write the leaves, then each level of branches. Returns the root."""
-    children: dict[bytes, int] = {}
-    while len(children) != 1:
-        level = {}
-        for group in _groups(pairs, page_size):
-            elements, data = bytearray(), bytearray()
-            for key, value in group:
-                distance = len(group) * _LEAF_ELEMENT.size - len(elements) + len(data)
-                if children:
-                    elements += _BRANCH_ELEMENT.pack(distance, len(key), children[key])
-                else:
-                    elements += _LEAF_ELEMENT.pack(of_buckets, distance, len(key), len(value))
-                data += key + value
-            kind, first = _BRANCH if children else _LEAF, group[0][0] if group else b""
-            level[first] = _append(file, page_size, kind, len(group), bytes(elements + data))
-        children, pairs = level, ((key, b"") for key in level)
-    return children.popitem()[1]
-
-
-def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
-    """What goes into each node. Only a root gets fewer than two: when bbolt rebalances, it panics
-    at a branch with one child."""
-    full: list[Pair] = []
-    group: list[Pair] = []
-    used = _HEADER.size
-    for pair in pairs:
-        size = _LEAF_ELEMENT.size + len(pair[0]) + len(pair[1])
-        if len(group) >= 2 and used + size > page_size:
-            full, group, used = group, [], _HEADER.size
-        group.append(pair)
-        used += size
-        if full and len(group) == 2:
-            yield full
-            full = []
-    yield full + group
-
-
-def _append(file: BinaryIO, page_size: int, kind: int, count: int, body: bytes) -> int:
-    page, further = file.tell() // page_size, (_HEADER.size + len(body) - 1) // page_size
-    node = _HEADER.pack(page, kind, count, further) + body
-    file.write(node.ljust((1 + further) * page_size, b"\0"))
-    return page
-
-
-def _fnv1a(data: bytes) -> bytes:
-    value = 0xCBF29CE484222325
-    for byte in data:
-        value = (value ^ byte) * 0x100000001B3 % 2**64
-    return value.to_bytes(8, "little")

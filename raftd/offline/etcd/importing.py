@@ -17,12 +17,14 @@ from typing import BinaryIO, NoReturn
 
 import click
 
+from raftd.api.client_list import CLIENTS
 from raftd.api.remote_leases import MAX_TTL_MS
-from raftd.config import say
+from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message
 from raftd.offline import founding
-from raftd.offline.etcd.bbolt import Malformed
+from raftd.offline.etcd.bbolt import Malformed, Reader
 from raftd.offline.etcd.snapshot import Snapshot
+from raftd.offline.etcd.users import Users
 from raftd.state_machine import database, formats
 from raftd.state_machine.errors import OSErrors
 from raftd.state_machine.kv import leases, writers
@@ -57,18 +59,30 @@ _MISFITS = {
 
 
 class EtcdSource:
-    """A `Source` for a cluster of `members`. Raises NoBackup, OSError."""
+    """A `Source` for a cluster of `members`, and a node with this `port`. Raises NoBackup,
+    OSError."""
 
-    def __init__(self, file: BinaryIO, members: Mapping[str, str], *, keep_leases: bool) -> None:
+    def __init__(
+        self,
+        file: BinaryIO,
+        members: Mapping[str, str],
+        port: Etcd | None = None,
+        *,
+        keep_leases: bool,
+    ) -> None:
+        self._port = port or Etcd()
         self._name = file.name
         self._keep_leases = keep_leases
         self._keys = self._leases = self._dropped = 0
         with self._reading():
             self._snapshot = found = Snapshot(file)
+            self._users = Users(Reader(file, found.size))
         if found.revision > founding.MAX_FIRST_INDEX - founding.LEAST_GAP:
             raise NoBackup(f"{self._name}: its revision, {found.revision}, is too high for raftd")
         # The cluster id is made from this, so hosts that disagree about leases refuse each other.
-        digest = hashlib.sha256(found.sha256 + bytes([keep_leases])).hexdigest()
+        # So do those with raftd 0.2, which leaves the users out.
+        users = b"users" if self._users.clients else b""
+        digest = hashlib.sha256(found.sha256 + bytes([keep_leases]) + users).hexdigest()
         self.about = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
 
     def write_state(self, first_index: int, path: Path) -> None:
@@ -90,12 +104,7 @@ class EtcdSource:
                 f"Left out {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
                 " The cluster grants no lease in its first minute: see --keep-leases."
             )
-        if self._snapshot.users:
-            say.warning(
-                "etcd had authentication on, but raftd checks no passwords. These users and their"
-                f" roles were left out: {', '.join(map(show, self._snapshot.users))}. Give each"
-                " client its rights with `raftctl clients add`"
-            )
+        self._users.report(self._port)
 
     def _fill(self, cursor: sqlite3.Cursor, first_index: int) -> None:
         cursor.executemany(
@@ -115,8 +124,20 @@ class EtcdSource:
         ).rowcount
         if misfits := "; ".join(_misfits(cursor)):
             self._refuse(misfits)
+        self._add_clients(cursor, origin)
         cursor.execute("INSERT INTO trimmed VALUES (1, ?)", (first_index - 1,))
         cursor.execute("UPDATE position SET last_applied_term = ?", (_TERM,))
+
+    def _add_clients(self, cursor: sqlite3.Cursor, origin: tuple[int, str, int]) -> None:
+        """Each gets one of the unused revisions after etcd's last."""
+        clients = self._users.clients.items()
+        for revision, (name, client) in enumerate(clients, self._snapshot.revision + 1):
+            key, event = CLIENTS + name.encode(), event_id(revision, 1)
+            cursor.execute("INSERT INTO items VALUES (?, ?, ?, 1, 0)", (key, event, revision))
+            cursor.execute(
+                "INSERT INTO events VALUES (?, ?, ?, 0, ?, 1, 0, ?, ?, ?)",
+                (event, key, client.encode(), revision, *origin),
+            )
 
     def _events(self, activity: str) -> Iterator[tuple[int, Message]]:
         """Each change, and for a put the id of its event."""

@@ -14,13 +14,15 @@ from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
-from raftd.state_machine.features import RELEASE_0_2
+from raftd.state_machine.features import RELEASE_0_2, RELEASE_0_3
 
 MAX_RANGE = 1000
 MAX_OPERATIONS = 1000
 """Comparisons and operations in one transaction, with those of the transactions inside it."""
 MAX_CHANGES = 10_000
 """Keys that one transaction may change. All else waits while it is applied."""
+MAX_WIDE_CHANGES = 65_535
+"""The same for a `WideTransaction`: all that a revision can number (schema.py)."""
 MAX_LEASE_KEYS = MAX_CHANGES
 """Keys of one lease. They are deleted together."""
 MAX_REASON = 1000
@@ -210,6 +212,12 @@ class Transaction(BaseCommand, frozen=True, tag=26):
     otherwise: tuple[Select | Assign | Remove | Transaction, ...] = ()
 
 
+class WideTransaction(Transaction, frozen=True, tag=31):
+    """A `Transaction` that may change MAX_WIDE_CHANGES keys. It is never inside another."""
+
+    feature_level: ClassVar[int] = RELEASE_0_3
+
+
 class Compact(BaseCommand, frozen=True, tag=27):
     """No `Select` reads before `revision` any more (compaction.py). Only inside `OnBehalf`."""
 
@@ -236,7 +244,17 @@ Read = Get | Range
 Operation = Change | Read | Txn
 LeaseCommand = LeaseGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose
 Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf
-ForClient = Put | Delete | Txn | LeaseGrant | LeaseRevoke | LeaseClose | Transaction | Compact
+ForClient = (
+    Put
+    | Delete
+    | Txn
+    | LeaseGrant
+    | LeaseRevoke
+    | LeaseClose
+    | Transaction
+    | WideTransaction
+    | Compact
+)
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
@@ -279,6 +297,10 @@ class Declined(Refused, frozen=True, tag=5):
 
 
 Result = Changed | Decided | Invalid | Refused | Declined
+
+
+def most_changes(command: BaseCommand) -> int:
+    return MAX_WIDE_CHANGES if isinstance(command, WideTransaction) else MAX_CHANGES
 
 
 def unwrapped(command: Command) -> Command | ForClient:

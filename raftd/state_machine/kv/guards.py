@@ -24,6 +24,7 @@ from raftd.state_machine.kv.commands import (
     Put,
     Remove,
     Txn,
+    most_changes,
 )
 from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.intervals import between
@@ -50,8 +51,11 @@ def concern(command: BaseCommand) -> bool:
     return isinstance(command, DeletePrefix)
 
 
-def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> None:
-    """Raises TooMuch if only an administrator may do `operation` now."""
+def check(
+    cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand, most: int = MAX_CHANGES
+) -> None:
+    """Raises TooMuch if only an administrator may do `operation` now. `most`: its command is
+    refused anyway if it deletes more keys."""
     if isinstance(operation, Put) and operation.lease:
         _check_lease(cursor, daemon_uid, operation)
     elif isinstance(operation, (LeaseRevoke, LeaseClose)):
@@ -59,12 +63,12 @@ def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> No
         for lease in operation.ids if isinstance(operation, LeaseRevoke) else (operation.id,):
             _check_owner(cursor, daemon_uid, lease)
     if isinstance(operation, Remove) and operation.end:
-        (keys, limits), most = between(operation.key, operation.end), MAX_CHANGES
+        keys, limits = between(operation.key, operation.end)
     elif isinstance(operation, Remove) and _MAY_BE_FOR_LOCK(operation.key):
         (keys, limits), most = between(operation.key, b""), 1
     elif isinstance(operation, DeletePrefix):
         keys, limits = bounds(operation.prefix)
-        most = MAX_CHANGES if operation.limit is None else min(operation.limit, MAX_CHANGES)
+        most = most if operation.limit is None else min(operation.limit, most)
     elif isinstance(operation, (Put, Delete)) and _MAY_BE_FOR_LOCK(operation.key):
         keys, limits, most = "key = ?", (operation.key,), 1
     else:
@@ -78,7 +82,7 @@ def check(cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand) -> No
 
 def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:
     """Like `check`, and also enforces the `limits` of a remote client."""
-    check(cursor, wanted.daemon_uid, operation)
+    check(cursor, wanted.daemon_uid, operation, most_changes(wanted.command))
     if wanted.limits is None:
         return
     if isinstance(operation, Put) and operation.lease:

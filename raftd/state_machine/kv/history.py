@@ -12,8 +12,9 @@ from typing import Any
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
 from raftd.state_machine.kv.changes import TooMuch, trimmed
-from raftd.state_machine.kv.commands import MAX_RANGE
+from raftd.state_machine.kv.commands import MAX_CHANGES, MAX_RANGE
 from raftd.state_machine.kv.intervals import between
+from raftd.state_machine.kv.packing import PLAIN_BYTES, Packed
 from raftd.state_machine.kv.queries import (
     Event,
     Events,
@@ -30,11 +31,14 @@ from raftd.state_machine.kv.queries import (
 )
 from raftd.state_machine.kv.reading import MAX_ANSWER_BYTES
 from raftd.state_machine.kv.schema import MAX_REVISION, bounds, last_event_id, revision_of
+from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
 MAX_FOLLOWED = 10_000
 """Events that one answer about new changes looks at."""
 MAX_FOLLOWED_BYTES = 32 << 10
 """Such an answer waits in memory until the client has taken it, and there may be many clients."""
+MAX_KEYS_BYTES = MAX_CHANGES * MAX_KEY_BYTES
+"""Of the keys in one answer. Only a `WideTransaction` can delete more in one revision."""
 MAX_LATEST = 16
 EVENT_BYTES = 64
 """What an event takes besides key and value, about."""
@@ -72,17 +76,25 @@ WITH RECURSIVE chain (event) AS (
 
 
 def history(cursor: sqlite3.Cursor, wanted: History) -> Events:
-    """An answer ends between two revisions, and not in the middle of one."""
+    """An answer ends between two revisions, and not in the middle of one. Raises TooMuch."""
     limit = min(wanted.limit, MAX_RANGE)
     events: list[Event] = []
-    total = 0
+    total = key_bytes = 0
     for found in map(_event, _earlier(cursor, wanted)):
         is_full = len(events) >= limit or total > MAX_ANSWER_BYTES
         if is_full and events and events[-1].revision != found.revision:
             return Events(tuple(events), True, trimmed(cursor))
         total += size_of(found)
+        key_bytes += len(found.key)
+        _check_keys(key_bytes, found.revision)
         events.append(found)
     return Events(tuple(events), False, trimmed(cursor))
+
+
+def _check_keys(size: float, revision: int) -> None:
+    if size > MAX_KEYS_BYTES:
+        reason = f"the keys that revision {revision} deleted have more than {MAX_KEYS_BYTES} bytes"
+        raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: ask for fewer keys, or other revisions")
 
 
 def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...]]:
@@ -122,9 +134,11 @@ def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> 
         return Trimmed(first)
     last = _reach(cursor, wanted.after, applied_index)
     events: list[Event] = []
-    total = previous_bytes = 0
+    rest: Packed | None = None
+    total = key_bytes = previous_bytes = 0
     for found in _later(cursor, wanted, last):
-        total += size_of(found)
+        size = size_of(found)
+        total += size
         if total > MAX_FOLLOWED_BYTES and events and events[0].revision != found.revision:
             last = found.revision - 1
             events = [each for each in events if each.revision <= last]
@@ -136,8 +150,14 @@ def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> 
                 f"the values that revision {found.revision} replaced have more than"
                 f" {wanted.previous_bytes} bytes: watch without previous values, or after it",
             )
-        events.append(found)
-    return Followed(tuple(events), last, wanted.previous_bytes > 0)
+        key_bytes += len(found.key)
+        _check_keys(key_bytes, found.revision)
+        if total - size <= PLAIN_BYTES:
+            events.append(found)
+        else:
+            rest = rest or Packed(Event)
+            rest.append(found, size)
+    return Followed(tuple(events), last, wanted.previous_bytes > 0, rest)
 
 
 def _later(cursor: sqlite3.Cursor, wanted: Following, last: int) -> Iterator[Event]:
@@ -162,11 +182,14 @@ def latest(cursor: sqlite3.Cursor, wanted: Latest, applied_index: int) -> Follow
 
 
 def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
+    """Raises TooMuch."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
     last = _reach(cursor, wanted.after, applied_index)
     ids = last_event_id(wanted.after), last_event_id(last)
+    sizes = "SELECT total(length(key)) FROM events WHERE id > ? AND id <= ?"
+    _check_keys(cursor.execute(sizes, ids).fetchone()[0], last)
     rows = cursor.execute("SELECT key FROM events WHERE id > ? AND id <= ?", ids)
     return Keys(frozenset(key for (key,) in rows), last)
 
@@ -193,7 +216,7 @@ def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
         is_enough = count >= wanted.count or size >= wanted.bytes or is_long
         if count and is_enough and revision_of(event) != last:
             break
-        last, last_ms = revision_of(event), time_ms
+        last, last_ms = revision_of(event), max(last_ms, time_ms)
         count += 1
         size += event_size + EVENT_BYTES
     return Extent(last, count, size, last_ms)

@@ -106,10 +106,11 @@ def find(cursor: sqlite3.Cursor, wanted: Locks | Queue, applied_index: int) -> C
         rows = _queue(cursor, wanted.lock)
         claims = tuple((token, lease, _parts_of(end)[1]) for token, lease, end in rows)
         return Queued(claims, applied_index)
-    return Claims(tuple(_claims(cursor, wanted.lock)), applied_index)
+    return Claims(tuple(_claims(cursor, wanted)), applied_index)
 
 
-def _claims(cursor: sqlite3.Cursor, lock: bytes | None) -> Iterator[Claim]:
+def _claims(cursor: sqlite3.Cursor, wanted: Locks) -> Iterator[Claim]:
+    lock = wanted.lock
     keys, limits = ("1", ()) if lock is None else bounds(lock + b"/")
     rows = cursor.execute(
         "SELECT items.key, items.lease, items.created, leases.node, leases.uid, leases.closed,"  # noqa: S608
@@ -121,7 +122,8 @@ def _claims(cursor: sqlite3.Cursor, lock: bytes | None) -> Iterator[Claim]:
     older: Counter[bytes] = Counter()
     for key, lease, token, writer, uid, closed, value, time_ms in rows:
         name = key.rpartition(b"/")[0]
-        if not name or key != key_of(name, lease) or lock not in {None, name}:
+        is_wanted = name != lock if wanted.below else lock in {None, name}
+        if not name or key != key_of(name, lease) or not is_wanted:
             continue  # a key for something else
         process, holders = _parts_of(value)
         before = max(0, older[name] - holders + 1)

@@ -6,8 +6,11 @@ transactions read, too.
 
 from __future__ import annotations
 
+from functools import partial
+
 import msgspec
 
+from raftd.state_machine.kv import packing
 from raftd.state_machine.kv.commands import (
     MAX_RANGE,
     ForClient,
@@ -92,9 +95,11 @@ class Leases(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
 
 class Locks(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """Who has this lock, or each lock, and who waits for it?"""
+    """Who has this lock, or each lock, and who waits for it? With `below`, it asks for the locks
+    whose names begin with this one and a slash."""
 
     lock: bytes | None = None
+    below: bool = False
 
 
 class Queue(msgspec.Struct, frozen=True, array_like=True, tag=20):
@@ -123,10 +128,17 @@ class Leased(msgspec.Struct, frozen=True, array_like=True, tag=29):
     lease: Number
 
 
+class Several(msgspec.Struct, frozen=True, array_like=True, tag=32):
+    """A `Get` of each key, in one state."""
+
+    keys: tuple[bytes, ...]
+
+
 OfIntervals = Select | Transaction | Recall
 OfLeases = Leases | Leased | Locks | Queue
 Query = (
     Get
+    | Several
     | Range
     | Past
     | History
@@ -156,6 +168,13 @@ class Items(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     items: tuple[Item, ...]
     more: bool
+    applied_index: int
+
+
+class Rows(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    """For each of `Several` keys the fields of its `Item`, or None. A large answer ends early."""
+
+    rows: list[tuple[bytes, bytes, int, int, int, int] | None]
     applied_index: int
 
 
@@ -198,11 +217,13 @@ class Events(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Followed(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Changes, the oldest first: all that there are up to the revision `last`."""
+    """Changes, the oldest first: all that there are up to the revision `last`. Only an answer with
+    one large revision has a `rest` of events."""
 
     events: tuple[Event, ...]
     last: int
     has_previous: bool = False
+    rest: packing.Packed | None = None
 
 
 class Keys(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -285,12 +306,14 @@ class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 class Found(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12):
     """Of a `Select`: `count` is before filters and limit. Of a write: the previous versions, if it
-    asked for them, and how many keys it has changed. `revision` is never that of a past state."""
+    asked for them, and how many keys it has changed. `revision` is never that of a past state.
+    In a large answer, the items may be in `rest` instead."""
 
     items: tuple[Item, ...]
     count: int
     more: bool
     revision: int
+    rest: packing.Packed | None = None
 
 
 class Transacted(msgspec.Struct, frozen=True, array_like=True, tag=13):
@@ -314,6 +337,7 @@ class Unanswered(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 Answer = (
     Items
+    | Rows
     | Pages
     | Trimmed
     | Events
@@ -333,7 +357,8 @@ Answer = (
 encode = msgspec.msgpack.encode
 decode_query = msgspec.msgpack.Decoder(Query).decode
 decode_items = msgspec.msgpack.Decoder(Items).decode
-decode_answer = msgspec.msgpack.Decoder(Answer).decode
+decode_rows = msgspec.msgpack.Decoder(Rows).decode
+decode_answer = partial(packing.decode, msgspec.msgpack.Decoder(Answer))
 _RANGE = encode(Range(b""))[:2]
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import starmap
 from typing import TypeVar
 
@@ -14,6 +14,7 @@ from raftd.state_machine.kv.queries import (
     Items,
     Pages,
     Past,
+    Rows,
     Trimmed,
 )
 from raftd.state_machine.kv.schema import REVISION, bounds, last_event_id, revision_of
@@ -44,6 +45,23 @@ WITH RECURSIVE past (id, previous) AS (
 def get(cursor: sqlite3.Cursor, key: bytes, applied_index: int) -> Items:
     row = cursor.execute(_GET, (key,)).fetchone()
     return Items(() if row is None else (Item(*row),), False, applied_index)
+
+
+def several(cursor: sqlite3.Cursor, keys: Sequence[bytes], applied_index: int) -> Rows:
+    # Outside a transaction, each statement would lock and unlock the file.
+    begins = len(keys) > 1 and not cursor.connection.in_transaction
+    if begins:
+        cursor.execute("BEGIN")
+    rows, room = [], MAX_ANSWER_BYTES
+    try:
+        for key in keys:
+            rows.append(row := cursor.execute(_GET, (key,)).fetchone())
+            if row is not None and (room := room - len(row[1])) < 0:
+                break
+    finally:
+        if begins:
+            cursor.connection.commit()
+    return Rows(rows, applied_index)
 
 
 def range_(cursor: sqlite3.Cursor, wanted: Range, applied_index: int) -> Items:

@@ -19,6 +19,7 @@ from raftd.state_machine.kv import compaction, transacting
 from raftd.state_machine.kv.changes import TooMuch, trimmed
 from raftd.state_machine.kv.commands import Decided, Select, Transaction
 from raftd.state_machine.kv.intervals import between
+from raftd.state_machine.kv.packing import PLAIN_BYTES, Packed
 from raftd.state_machine.kv.queries import Found, Item, Recall, Recalled, Transacted, Trimmed
 from raftd.state_machine.kv.reading import Row
 from raftd.state_machine.kv.schema import REVISION, last_event_id, revision_of
@@ -94,18 +95,29 @@ class _Reader:
         most = MAX_BYTES // ITEM_BYTES + 1
         limit = min(wanted.limit, most) if wanted.limit > 0 else most
         items: list[Item] = []
-        more = False
+        rest: Packed | None = None
+        taken, more = 0, False
         for row in search.rows(limit + 1):
-            if len(items) == limit:
+            if taken == limit:
                 more = True
                 continue
-            self._room -= len(row[0]) + len(row[1]) + ITEM_BYTES
+            if rest is None and MAX_BYTES - self._room > PLAIN_BYTES:
+                rest = Packed(Item)
+                for item in items:
+                    rest.append(item, len(item.key) + len(item.value) + ITEM_BYTES)
+                items.clear()
+            size = len(row[0]) + len(row[1]) + ITEM_BYTES
+            self._room -= size
             if self._room < 0:
                 reason = f"the answer would have more than {MAX_BYTES} bytes"
                 raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
-            items.append(Item(*row))
-        count = search.count() if more or search.filters else len(items)
-        return Found(tuple(items), count, more, self._applied_index)
+            if rest is None:
+                items.append(Item(*row))
+            else:
+                rest.append(Item(*row), size)
+            taken += 1
+        count = search.count() if more or search.filters else taken
+        return Found(tuple(items), count, more, self._applied_index, rest)
 
 
 class _Search:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import ClassVar, assert_never, get_args
+from typing import ClassVar, TypeGuard, assert_never, get_args
 
 import msgspec
 
@@ -22,6 +22,7 @@ from raftd.state_machine.kv import (
     history,
     leases,
     locks,
+    packing,
     reading,
     schema,
     selecting,
@@ -65,6 +66,7 @@ from raftd.state_machine.kv.queries import (
     Query,
     Queue,
     Recall,
+    Several,
     Span,
     Touched,
     Unanswered,
@@ -75,7 +77,7 @@ from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_
 from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
-_QUICK = encode(Get(b""))[1:2], encode(Latest(0))[1:2]
+_QUICK = encode(Get(b""))[1:2], encode(Several(()))[1:2], encode(Latest(0))[1:2]
 _QUICK_PAST = encode(Past(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
@@ -107,7 +109,9 @@ class KeyValueTables:
         except (ValueError, RecursionError) as error:
             raise ValueError(f"this is not a query of the key-value store: {error}") from error
         try:
-            return encode(self._answer(cursor, wanted, applied_index))
+            if type(wanted) is Get:  # the usual case, which has nothing to pack
+                return encode(reading.get(cursor, wanted.key, applied_index))
+            return packing.encode(self._answer(cursor, wanted, applied_index))
         except TooMuch as error:
             return encode(Unanswered(error.code, str(error)))
 
@@ -123,6 +127,8 @@ class KeyValueTables:
         match wanted:
             case Get():
                 answer = reading.get(cursor, wanted.key, applied_index)
+            case Several():
+                answer = reading.several(cursor, wanted.keys, applied_index)
             case Range():
                 answer = reading.range_(cursor, wanted, applied_index)
             case Select() | Transaction() | Recall():
@@ -167,6 +173,9 @@ class KeyValueTables:
 
     def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
         command, guard = wanted.command, None
+        if wanted.client and _is_plain_put(command):
+            entry = msgspec.structs.replace(entry, node=writers.stored(entry.node, wanted.client))
+            return Changed(entry.index, self._changes.put(cursor, entry, 0, command))
         if not writers.is_administrator(entry.uid, wanted.daemon_uid):
             guard = partial(guards.check_on_behalf, cursor, wanted)
         is_daemons = guard is None and entry.uid != writers.ROOT
@@ -206,3 +215,10 @@ class KeyValueTables:
             case _:
                 return leases.apply(cursor, entry, command)
         return Changed(entry.index, done)
+
+
+def _is_plain_put(command: object) -> TypeGuard[Put]:
+    """Whether it is a put that nothing can refuse. It takes a short path."""
+    if type(command) is not Put or guards.concern(command):
+        return False
+    return 0 < len(command.key) <= MAX_KEY_BYTES

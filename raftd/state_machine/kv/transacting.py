@@ -14,7 +14,6 @@ from raftd.errors import Code
 from raftd.state_machine.kv import compaction, reading
 from raftd.state_machine.kv.changes import Changes, TooMuch, no_lease
 from raftd.state_machine.kv.commands import (
-    MAX_CHANGES,
     Assign,
     Condition,
     Decided,
@@ -23,11 +22,18 @@ from raftd.state_machine.kv.commands import (
     Remove,
     Select,
     Transaction,
+    most_changes,
 )
-from raftd.state_machine.kv.intervals import between
+from raftd.state_machine.kv.intervals import HIDDEN, between
 from raftd.state_machine.kv.queries import Found, Recall, Transacted
 from raftd.state_machine.kv.schema import REVISION, event_id, last_event_id
-from raftd.state_machine.kv.transactions import SIGNS, Guard, problem_with, undone_if_refused
+from raftd.state_machine.kv.transactions import (
+    MAX_KEY_BYTES,
+    SIGNS,
+    Guard,
+    problem_with,
+    undone_if_refused,
+)
 from raftd.state_machine.state_machine import Committed
 
 MAX_COMPARED_KEYS = 250_000
@@ -40,6 +46,10 @@ _COLUMNS = {
     "created": "created",
     "modified": REVISION.replace("events.id", "event"),
     "lease": "lease",
+}
+_NUMBER_OF_KEY = {
+    subject: f"SELECT {_COLUMNS[subject]} FROM items WHERE key = ?"  # noqa: S608
+    for subject in ("version", "created", "modified")
 }
 _SIZE = "(SELECT length(value) FROM events WHERE id = event)"
 
@@ -75,6 +85,28 @@ def parts(txn: Transaction) -> Iterator[Condition | Step]:
             yield from parts(each)
         else:
             yield each
+
+
+def is_compare_and_put(txn: Transaction) -> bool:
+    """Whether `txn` is valid, and says: "if a key has this version or revision, put a key; or else
+    do nothing, or get a key". Most transactions do, so they get a short path."""
+    if len(txn.compare) != 1 or len(txn.then) != 1 or len(txn.otherwise) > 1:
+        return False
+    (condition,), (put,) = txn.compare, txn.then
+    for get in txn.otherwise:
+        if type(get) is not Select or get not in (Select(get.key), Select(get.key, b"", 1)):
+            return False
+    return (
+        condition.subject in _NUMBER_OF_KEY
+        and condition.sign == "="
+        and type(condition.operand) is int
+        and 0 <= condition.operand < 2**63
+        and not (condition.end or condition.key.startswith(HIDDEN))
+        and type(put) is Assign
+        and 0 < len(put.key) <= MAX_KEY_BYTES
+        and 0 <= put.lease < 2**63
+        and not (put.previous or put.keep_value or put.keep_lease)
+    )
 
 
 def _steps(txn: Transaction, has_failed: Callable[[Transaction], object]) -> Iterator[Step]:
@@ -122,6 +154,8 @@ def run(
     guard: Guard | None = None,
 ) -> Decided | Invalid:
     """Do `txn`, or nothing. Raises TooMuch: as in etcd, first for puts, and then for reads."""
+    if is_compare_and_put(txn) and _put_if_equal(cursor, entry, txn, changes, guard):
+        return Decided(entry.index, ((),), (1,))
     if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     effort = Effort()
@@ -135,15 +169,35 @@ def run(
         if isinstance(each, Select):
             compaction.check(cursor, each.revision, entry.index - 1)
     counts = [0] * len(steps)
-    done = 0
+    done, most = 0, most_changes(txn)
     is_many = len(writes) > 1 or any(isinstance(each, Remove) and each.end for each in steps)
     with undone_if_refused(cursor) if is_many else nullcontext():
         for place, write in writes.items():
             if guard is not None:
                 guard(write)
-            counts[place] = _write(cursor, entry, done, write, changes)
+            counts[place] = _write(cursor, entry, done, write, changes, most)
             done += counts[place]
     return Decided(entry.index, failed, tuple(counts))
+
+
+def _put_if_equal(
+    cursor: sqlite3.Cursor,
+    entry: Committed,
+    txn: Transaction,
+    changes: Changes,
+    guard: Guard | None,
+) -> bool:
+    """The short path. Returns False, and has done nothing, if the comparison fails."""
+    (condition,), (assign,) = txn.compare, txn.then
+    assert isinstance(assign, Assign)
+    row = cursor.execute(_NUMBER_OF_KEY[condition.subject], (condition.key,)).fetchone()
+    if condition.operand != (0 if row is None else row[0]):
+        return False
+    put = _put_of(cursor, assign, Effort(), changes)
+    if guard is not None:
+        guard(put)
+    changes.put(cursor, entry, 0, put)
+    return True
 
 
 def _put_of(cursor: sqlite3.Cursor, assign: Assign, effort: Effort, changes: Changes) -> Put:
@@ -164,16 +218,21 @@ def _put_of(cursor: sqlite3.Cursor, assign: Assign, effort: Effort, changes: Cha
 
 
 def _write(
-    cursor: sqlite3.Cursor, entry: Committed, done: int, write: Put | Remove, changes: Changes
+    cursor: sqlite3.Cursor,
+    entry: Committed,
+    done: int,
+    write: Put | Remove,
+    changes: Changes,
+    most: int,
 ) -> int:
     """Returns how many keys it has changed."""
     count = 1
     if isinstance(write, Put):
         changes.put(cursor, entry, done, write)
     else:
-        count = changes.remove(cursor, entry, done, write, MAX_CHANGES - done + 1)
-    if done + count > MAX_CHANGES:
-        reason = f"a request changes at most {MAX_CHANGES} keys: delete smaller ranges"
+        count = changes.remove(cursor, entry, done, write, most - done + 1)
+    if done + count > most:
+        reason = f"a request changes at most {most} keys: delete smaller ranges"
         raise TooMuch(Code.TOO_MANY_KEYS, reason)
     return count
 
@@ -214,8 +273,10 @@ def _outcome(
         count = next(counts)
         if isinstance(each, Select):
             read = next(found)
-            results.append(Found(read.items, read.count, read.more, revision))
+            results.append(Found(read.items, read.count, read.more, revision, read.rest))
+        elif each.previous and count:
+            previous = next(found)
+            results.append(Found(previous.items, count, False, revision, previous.rest))
         else:
-            previous = next(found).items if each.previous and count else ()
-            results.append(Found(previous, count, False, revision))
+            results.append(Found((), count, False, revision))
     return Transacted(revision, succeeded, tuple(results))

@@ -26,16 +26,19 @@ class MembersAndClients(MembersWithKeys):
         read: list[str] | None,
         write: list[str] | None,
         timeout_ms: int | None,
+        password: str | None,
+        common_name: bool | None,
     ) -> Reply:
         wanted = Client(
             () if certificates is None else certificates_in(certificates),
             all is True,
             tuple(sorted({from_base64("read", each) for each in read or ()})),
             tuple(sorted({from_base64("write", each) for each in write or ()})),
+            common_name=common_name is True,
         )
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
         client, existed, warnings = await self._clients.add(
-            name, wanted, caller=call.caller, timeout=timeout
+            name, wanted, password, caller=call.caller, timeout=timeout
         )
         return {"client": _as_reply(name, client), "existed": existed, "warnings": warnings}
 
@@ -62,4 +65,6 @@ def _as_reply(name: str, client: Client) -> Reply:
         "all": client.all,
         "read": client.read,
         "write": client.write,
+        "password": bool(client.password),
+        "common_name": client.is_known_by_common_name,
     }

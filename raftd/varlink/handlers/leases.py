@@ -75,6 +75,8 @@ class Leases:
         within("resume", resume)
         if lock is not None:
             self._locks.check(lock, holders, caller=call.caller)
+            if resume is None:
+                self._locks.check_node(caller=call.caller)
         async with self._leases.session(
             caller=call.caller,
             resume=resume,

@@ -59,6 +59,7 @@ def do(store, *steps):
     return change(store, Transaction((), steps))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_random_requests(store, seed):
     random = Random(seed)

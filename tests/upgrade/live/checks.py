@@ -4,7 +4,7 @@ from contextlib import closing
 
 import msgspec
 
-from raftd.state_machine import database
+from raftd.state_machine import database, features
 from raftd.state_machine.state_hash import Context
 from tests.system.waiting import wait_until
 
@@ -15,11 +15,11 @@ def context_of(node):
     return msgspec.msgpack.decode(stored, type=Context) if stored else Context()
 
 
-def has_level_2(node):
-    return context_of(node).level >= 2
+def has_new_level(node):
+    return context_of(node).level == features.SUPPORTED
 
 
-def wait_until_equal(cluster, level=2):
+def wait_until_equal(cluster, level=features.SUPPORTED):
     """Until all nodes have the same hashes of log and tables, at this feature level."""
 
     def are_equal():

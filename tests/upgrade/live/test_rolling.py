@@ -6,10 +6,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
+import pytest
+
+from raftd.storage import document
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
-from tests.upgrade.live.checks import has_level_2, wait_until_equal
-from tests.upgrade.releases import CURRENT, SECOND, install, python, run
+from tests.upgrade.live.checks import context_of, has_new_level, wait_until_equal
+from tests.upgrade.releases import CURRENT, LEVELS, SECOND, THIRD, install, python, run
 from tests.upgrade.scenarios import cluster_of, write
 from tests.upgrade.stored import content
 
@@ -66,10 +69,10 @@ def test_host_by_host_with_writes_a_watch_and_a_lock():
             run(SECOND, node, "raftctl", "leader", "transfer", node.name, "--timeout", "30")
             wait_for_writes(cluster, programs)
             run(SECOND, node, "raftctl", "snapshot", "take")
-            assert not has_level_2(node)
+            assert context_of(node).level <= LEVELS[SECOND]
         run(SECOND, third, "raftctl", "reseed", "--timeout", "30")  # from a newer leader's snapshot
         restart(cluster, third, CURRENT)
-        wait_until(lambda: all(map(has_level_2, cluster)), "the level rises")
+        wait_until(lambda: all(map(has_new_level, cluster)), "the level rises")
         wait_for_writes(cluster, programs)
         for program in programs.values():
             program.stdin.close()
@@ -78,31 +81,33 @@ def test_host_by_host_with_writes_a_watch_and_a_lock():
         assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
 
 
-def test_both_releases_compute_the_same_hashes():
+@pytest.mark.parametrize("release", [SECOND, THIRD])
+def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
-        install(SECOND, old)
+        install(release, old)
         for node in (new, old):
             node.start()
         cluster.wait_for_leader()
-        write(SECOND, new, Random(1))
-        wait_until_equal(cluster.start(), level=1)
-        write(SECOND, old, Random(2))
-        wait_until_equal(cluster, level=1)
+        write(release, new, Random(1))
+        wait_until_equal(cluster.start(), level=LEVELS[release])
+        write(release, old, Random(2))
+        wait_until_equal(cluster, level=LEVELS[release])
 
 
-def test_after_the_level_has_risen_the_earlier_release_refuses_the_directory():
+@pytest.mark.parametrize("release", [SECOND, THIRD])
+def test_after_the_level_has_risen_the_earlier_release_refuses_the_directory(release):
     with cluster_of(CURRENT, 1).start() as cluster:
         (node,) = cluster
         cluster.wait_until_writable(node)
-        wait_until(lambda: has_level_2(node), "the level rises")
+        wait_until(lambda: has_new_level(node), "the level rises")
         node.kill()
         before = content(node.data)
-        install(SECOND, node)
+        install(release, node)
         node.start()
         node.wait_for_exit(65)
-        assert "format version 3 is newer" in node.log
+        assert f"format version {document.VERSION} is newer" in node.log
         assert content(node.data) == before
 
 
@@ -113,12 +118,13 @@ CALLS = (
 )
 
 
-def test_the_earlier_raftctl_gets_the_same_fields():
+@pytest.mark.parametrize("earlier", [SECOND, THIRD])
+def test_the_earlier_raftctl_gets_the_same_fields(earlier):
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:
             for call in CALLS:
-                output = run(SECOND, cluster["node1"], "raftctl", "-o", "json", *call.split())
+                output = run(earlier, cluster["node1"], "raftctl", "-o", "json", *call.split())
                 yield set(json.loads(output.partition("\n")[0] or "{}"))
 
-    for call, before, now in zip(CALLS, list(fields(SECOND)), list(fields(CURRENT)), strict=True):
+    for call, before, now in zip(CALLS, list(fields(earlier)), list(fields(CURRENT)), strict=True):
         assert before <= now, call

@@ -1,0 +1,94 @@
+"""The elected units of a member that is about to be removed: `move_away` and `describe`.
+
+Its agents cannot renew their leases after the removal. So their sets would be stopped only when the
+leases run out, and start elsewhere after that. Nothing here keeps a member from being removed.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from raftctl.commands.status import fetch
+from raftctl.elect import survey
+from raftctl.elect.survey import Survey
+from raftctl.failure import Failure
+from raftctl.session import Session
+from raftctl.text import clean
+from raftd.client import calls
+from raftd.client.values import Put, Txn
+from raftd.workloads.keys import MOVES
+from raftd.workloads.services import HELD, WAITS, Candidate, agent_of
+
+PATIENCE_S = 30.0
+"""How long the moves may take, unless there is a --timeout."""
+
+Holders = dict[str, Candidate]
+
+
+def held_by(session: Session, node: str) -> Holders:
+    """The units whose lock the node has. It needs no quorum."""
+    with suppress(Failure):
+        found = survey.units(session, stale=True)
+        return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
+    return {}
+
+
+def move_away(session: Session, node: str, units: Holders) -> Holders:
+    """Try to move these units of the node. Returns who has them afterwards."""
+    end = time.monotonic() + (session.timeout or PATIENCE_S)
+    try:
+        members = fetch(session)["members"]
+        answering = {each["name"] for each in members if each["reachable"]}
+        moving = _ask(session, node, answering) if node in answering else []
+        while moving:
+            found = Survey(session)
+            units = units | {unit: now for unit in moving if (now := found.runs(unit))}
+            if time.monotonic() >= end or not any(_moves(found, each, node) for each in moving):
+                break
+            time.sleep(survey.POLL_S)
+    except Failure:
+        session.close()  # an answer may still be on its way
+    return units
+
+
+def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
+    """Ask for the moves that are possible, and return their units."""
+    found, heirs = Survey(session), {}
+    for unit, (holder, *_) in found.units.items():
+        heir = found.next(unit)
+        if holder.node != node or found.is_held(unit) or heir is None:
+            continue
+        if heir.works and heir.node in answering and heir.node not in found.drained:
+            heirs[unit] = heir.node
+    for unit, name in heirs.items():
+        survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
+    return list(heirs)
+
+
+def _moves(found: Survey, unit: str, node: str) -> bool:
+    holder = found.runs(unit)
+    if holder is None:
+        return False
+    return unit in found.moves if holder.node == node else holder.state == WAITS
+
+
+def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:
+    """One sentence for each unit that `node` has or had."""
+    return [clean(_sentence(*each, node, is_removed=is_removed)) for each in units.items()]
+
+
+def _sentence(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> str:
+    if holder.node != node:
+        return f"{unit} has moved to {holder.node}"
+    if holder.state.startswith(HELD):
+        if not is_removed:
+            return f"{unit} is held on {node}: first `raftctl units resume {unit}`"
+        force = f"`raftctl units resume --force {unit}`"
+        return f"{unit} stays held on {node}: stop it there or power that host off, then {force}"
+    if not is_removed:
+        return f"{unit} is on {node}: a removal interrupts it"
+    return (
+        f"{unit} stays on {node} until its lease runs out; then it stops, and starts where"
+        f" {agent_of(unit)} can start it"
+    )

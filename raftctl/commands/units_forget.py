@@ -1,0 +1,48 @@
+"""`raftctl units forget`: deletes the records of a unit that no agent runs any more."""
+
+from __future__ import annotations
+
+import click
+
+from raftctl import text
+from raftctl.completion import complete_recorded_units
+from raftctl.elect import survey
+from raftctl.elect.unit import elected_name
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.keys import below
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftd.client import calls
+from raftd.client.values import Delete, Txn
+from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES
+from raftd.workloads.services import HELD, agent_of
+
+
+@click.command(cls=Command, examples="raftctl units forget nginx")
+@click.argument("unit", shell_complete=complete_recorded_units)
+@pass_session
+def forget(session: Session, unit: str) -> None:
+    """Forget a retired UNIT, so that it is not reported as down.
+
+    First disable and stop raftd-elect@UNIT on all hosts. This deletes its last move, its last
+    holder and its preference.
+    """
+    name = elected_name(unit)
+    if candidates := survey.units(session).get(name):
+        nodes = ", ".join(sorted({each.node for each in candidates}))
+        remedy = f"`systemctl disable --now {agent_of(name)}` on {nodes}"
+        if candidates[0].state.startswith(HELD):
+            remedy = f"`raftctl units resume {name}`"
+        raise Failure(f"{name} is still elected: first {remedy}", ExitCode.REFUSED)
+    known = [
+        each for each in (SERVICES, HOLDERS, PREFERENCES, MOVES) if name in below(session, each)
+    ]
+    if not known:
+        sentence = f"nothing is recorded of {name}: `raftctl doctor` names units that run nowhere"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    survey.do(session, calls.txn(Txn([], [Delete(f"{each}{name}") for each in known])))
+    if session.json:
+        session.printer.json({"unit": name, "forgotten": True})
+    else:
+        session.printer.lines([text.clean(f"{name} is forgotten")])

@@ -1,0 +1,113 @@
+"""`raftctl units prefer`: the order of the hosts for a unit. raftd.workloads.preferences ranks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftctl import services, text, ttl
+from raftctl.commands.status import fetch
+from raftctl.completion import complete_members, complete_units
+from raftctl.elect.survey import Survey, do
+from raftctl.elect.unit import elected_name
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftctl.options import Command, pass_session
+from raftctl.session import Session
+from raftctl.units import duration
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.workloads import preferences
+from raftd.workloads.keys import PREFERENCES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import agent_of
+
+_EXAMPLES = """
+raftctl units prefer nginx node1 node2
+raftctl units prefer nginx node1 node2 --return-after 5m
+raftctl units prefer nginx --none
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("unit", shell_complete=complete_units)
+@click.argument("nodes", metavar="[NODE]...", nargs=-1, shell_complete=complete_members)
+@click.option(
+    "--return-after",
+    type=ttl.seconds,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Also move UNIT back, when a better host has been fit this long.",
+)
+@click.option("--none", is_flag=True, help="Remove the preference.")
+@pass_session
+def prefer(
+    session: Session, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
+) -> None:
+    """Say which hosts should run UNIT, the best one first.
+
+    The order counts at the next start or failover. Other hosts come after these, and so does a host
+    that is drained or on which UNIT has failed. A running unit moves only with --return-after, and
+    not during a hold or a reboot. `raftctl units move` suspends that until you run this command
+    again.
+    """
+    name = elected_name(unit)
+    if none and (nodes or return_after):
+        raise click.UsageError("--none takes neither a NODE nor --return-after.")
+    if not none and not nodes:
+        raise click.UsageError("Give the nodes, the best one first, or --none.")
+    if twice := [each for each in nodes if nodes.count(each) > 1]:
+        raise click.UsageError(f"Give each node once: {twice[0]!r} is there twice.")
+    found, wanted = Survey(session), Preference(nodes, (return_after or 0) * 1000)
+    if not none or found.preference(name) == Preference():
+        _check(session, found, name, nodes)
+    key = f"{PREFERENCES}{name}"
+    change = Delete(key) if none else Put(key, preferences.encode(wanted))
+    do(session, calls.txn(Txn([], [change])))
+    if session.json:
+        has_changed = wanted != found.preference(name)
+        session.printer.json({"unit": name, "preference": as_json(wanted), "changed": has_changed})
+        return
+    lines = [f"{name} prefers {in_words(wanted)}"]
+    waiting = {each.node for each in found.units.get(name, ())}
+    if absent := [each for each in nodes if each not in waiting]:
+        lines.append(f"{agent_of(name)} does not run on {', '.join(absent)} at the moment")
+    session.printer.lines(map(text.clean, lines))
+
+
+def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
+    """A unit of this host may have a preference before it is elected, for its first start."""
+    if name not in found.units and services.state(name, "LoadState") != "loaded":
+        sentence = f"no host runs {name}, and this one does not have it: `raftctl units` lists all"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    members = {each["name"] for each in fetch(session)["members"]}
+    if strangers := [each for each in nodes if each not in members]:
+        sentence = f'there is no member "{strangers[0]}": `raftctl members` lists them'
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+
+
+def suspend_return(session: Session, name: str, preference: Preference) -> None:
+    """Unless somebody has just set another preference. Raises Failure."""
+    key = f"{PREFERENCES}{name}"
+    put = Put(key, preferences.encode(preference._replace(suspended=True)))
+    do(session, calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
+
+
+def in_words(preference: Preference) -> str:
+    words = ", then ".join(preference.nodes) or "no host"
+    if preference.returns:
+        return f"{words}; it returns after {duration(preference.return_after_ms)}"
+    return f"{words}; its return is suspended" if preference.suspended else words
+
+
+def command_for(name: str, preference: Preference) -> str:
+    """The command that sets this preference again."""
+    after = ttl.text(max(1, preference.return_after_ms // 1000))
+    return f"raftctl units prefer {name} {' '.join(preference.nodes)} --return-after {after}"
+
+
+def as_json(preference: Preference) -> dict[str, Any] | None:
+    if not preference.nodes:
+        return None
+    return preference._asdict() | {"return_after_ms": preference.return_after_ms or None}

@@ -1,0 +1,179 @@
+"""`Obstacles`: why this host cannot start the set, as far as it knows without trying.
+
+A host with obstacles is no standby. If the set runs nowhere, it still tries: the agent may be wrong
+about a program that a unit installs for itself. Only a `veto` forbids that.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+import socket
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from raftctl.elect.files import Files
+from raftctl.elect.host import Host
+from raftctl.elect.queue import Queue
+from raftctl.elect.runner import Runner
+from raftctl.elect.systemctl import Systemctl, Wait
+from raftctl.elect.unit import TRIGGERS, ip_of, unescaped
+from raftctl.elect.unit_set import side_triggers
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftd.errors import CallFailed
+
+LOOK_S = 2.0
+MEMBERS_S = 60.0
+"""How often the members' addresses are read, if the set has a floating one."""
+RESOLVE_S = 2.0
+NO_KEEPER = "it has fence = true, and no raftd-fence@ service works on this host"
+
+_PROGRAM = re.compile(
+    r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv(?s:.*?) ; ignore_errors=(yes|no) ;", re.MULTILINE
+)
+_OTHER_FILES = (
+    *("RootDirectory", "RootImage", "ExecSearchPath", "BindPaths", "BindReadOnlyPaths"),
+    *("MountImages", "ExtensionImages", "ExtensionDirectories"),
+)
+"""A service with one of these does not find its programs where the agent looks."""
+_VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
+
+
+class Obstacles:
+    """`found` has a sentence for each, as of the last `look`."""
+
+    def __init__(self, runner: Runner, queue: Queue, host: Host, files: Files) -> None:
+        self._runner = runner
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._generation: int | None = None
+        self._unloadable: list[str] = []
+        self._programs: dict[str, list[str]] = {}
+        """For each, the services that run it."""
+        self._elsewhere: list[str] = []
+        """Directories whose content may be different when the set starts."""
+        self._members: dict[str, str] | None = None
+        """For each IP address of a member, its name. None until the node has answered."""
+        self._resolved: dict[str, list[str]] = {}
+        self._look_at = self._members_at = 0.0
+        self._missing: list[str] = []
+        self.forget()
+
+    def forget(self) -> None:
+        """The set runs."""
+        self.found: tuple[str, ...] = ()
+        self.veto = ""
+        self.refusal: Failure | None = None
+        """The veto, if only another set-up can end it."""
+
+    def look(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
+        """A host that `hurries` has the lock, and asks only for what it has never known."""
+        self.look_at_files(wait)
+        ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
+        if ips and (self._members is None or (not hurries and self._host.now() > self._members_at)):
+            self._read_members(wait)
+        members = self._members or {}
+        taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
+        vetoes = [*taken, NO_KEEPER] if fences and not self._files.has_keeper() else taken
+        self.veto = next(iter(vetoes), "")
+        advice = "a floating address must be one that no host has"
+        self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None
+        self.found = (*vetoes, *self.in_files)
+
+    @property
+    def in_files(self) -> tuple[str, ...]:
+        """Those that `look_at_files` has found. A holder only reports them."""
+        return (*self._unloadable, *(f"{each} is missing" for each in self._missing))
+
+    @property
+    def failure(self) -> str:
+        """How a service of the set has failed for want of its program. Its trigger stays active."""
+        failed = {name for name, unit in self._runner.units.items() if unit.state == "failed"}
+        lacking = [each for each in self._missing if failed.intersection(self._programs[each])]
+        return f"has failed ({lacking[0]} is missing)" if lacking else ""
+
+    def look_at_files(self, wait: Wait) -> None:
+        if self._generation != self._runner.generation:
+            self._read_units(wait)
+        if self._host.now() >= self._look_at:
+            self._look_at = self._host.now() + LOOK_S
+            programs = sorted(self._programs)
+            self._missing = [each for each in programs if self._files.lacks(each, self._elsewhere)]
+
+    def _read_units(self, wait: Wait) -> None:
+        """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
+        runner, generation = self._runner, self._runner.generation
+        graph = runner.graph(wait)
+        graph.units.update(runner.units)
+        started = {each.name for each in runner.members if each.starts}
+        triggers = {each for each in started if each.endswith(TRIGGERS)}
+        if triggers:
+            triggers -= set(side_triggers(graph, [each.name for each in runner.members]))
+        needed = found = started.union(*(graph[each].triggers for each in triggers))
+        while found:
+            near = {each for name in found for each in graph[name].requires} - needed
+            near = {each for each in near if not each.endswith((".slice", "sysinit.target"))}
+            graph.load(near)
+            needed, found = needed | near, {each for each in near if not each.endswith(".target")}
+        loads = {name: graph[name].load for name in sorted(needed)}
+        services = [name for name in loads if name.endswith(".service") and loads[name] == "loaded"]
+        programs: dict[str, list[str]] = {}
+        for name in services:
+            for path in self._programs_of(name, wait):
+                programs.setdefault(path, []).append(name)
+        mounts = {each for name in needed for each in graph[name].pulls if each.endswith(".mount")}
+        graph.load(mounts)
+        mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
+        self._elsewhere = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
+        self._unloadable = [_why(name, load) for name, load in loads.items() if load != "loaded"]
+        self._programs, self._generation, self._look_at = programs, generation, 0.0
+
+    def _programs_of(self, service: str, wait: Wait) -> list[str]:
+        """One question for each service: a command line may look like the end of an answer."""
+        names = ",".join(("ExecStartPre", "ExecStart", *_OTHER_FILES))
+        shown = Systemctl(self._host).do(wait, "show", f"--property={names}", "--", service)
+        if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", shown, re.MULTILINE):
+            return []
+        return [path for path, may_fail in _PROGRAM.findall(shown) if may_fail == "no"]
+
+    def _read_members(self, wait: Wait) -> None:
+        with suppress(CallFailed):
+            hosts = self._queue.member_hosts()
+            if names := [each for each in hosts if not self._resolved.get(each)]:
+                self._resolved |= self._resolve(names, wait)
+            self._members = {
+                ip: hosts[each] for each in hosts for ip in self._resolved.get(each, ())
+            }
+            self._members_at = self._host.now() + MEMBERS_S
+
+    def _resolve(self, hosts: Collection[str], wait: Wait) -> dict[str, list[str]]:
+        """Names are looked up by another process, because that may hang."""
+        found: dict[str, list[str]] = {each: [] for each in hosts}
+        for each in hosts:
+            with suppress(ValueError):
+                found[each].append(str(ipaddress.ip_address(each)))
+        if names := [each for each in hosts if not found[each]]:
+            command, end = self._host.fork(lambda: _look_up(names)), self._host.now() + RESOLVE_S
+            try:
+                while not command.has_ended() and self._host.now() < end:
+                    wait()
+            finally:
+                lines = command.close().splitlines()
+            for name, _, ip in (line.partition(" ") for line in lines):
+                found.setdefault(name, []).append(ip)
+        return found
+
+
+def _look_up(names: Sequence[str]) -> None:
+    for name in names:
+        with suppress(OSError, UnicodeError):
+            for *_, address in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM):
+                os.write(2, f"{name} {address[0]}\n".encode())
+
+
+def _why(unit: str, load: str) -> str:
+    words = {"masked": "is masked", "not-found": "is missing"}
+    return f"{unit} {words.get(load, f'cannot be loaded ({load})')}"

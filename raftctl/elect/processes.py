@@ -1,0 +1,111 @@
+"""The processes of units, without asking systemd: `Groups`, `Escaped` and `users_of`."""
+
+# ruff: noqa: PTH110, PTH112, PTH115, PTH123 - pathlib would cost each agent 0.6 MB
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+
+from raftctl.plain_files import names_in, text_of
+
+_MOST_USERS = 3
+
+
+class Groups:
+    """The control groups of this host, by paths such as /system.slice/nginx.service."""
+
+    def __init__(self) -> None:
+        hybrid = "/sys/fs/cgroup/unified"
+        self._top = hybrid if os.path.isdir(hybrid) else "/sys/fs/cgroup"
+
+    def can_see(self, group: str) -> bool:
+        return bool(group) and os.path.exists(f"{self._top}/cgroup.controllers")
+
+    def processes(self, group: str) -> list[int]:
+        """Those in a control group and below it."""
+        found: list[int] = []
+        for directory, _, _ in os.walk(f"{self._top}{group}") if group else ():
+            found += [pid for pid in map(int, text_of(f"{directory}/cgroup.procs").split()) if pid]
+        return found
+
+    def kill(self, group: str) -> None:
+        """Raises OSError before Linux 5.14."""
+        with open(f"{self._top}{group}/cgroup.kill", "w") as file:
+            file.write("1")
+
+
+class Escaped:
+    """The processes of one unit that have left its control group, as with PAMName=, su or
+    `systemd-run --scope`. They are the descendants of its processes, those that systemd names for
+    it, and all in a scope whose oldest process is one of these."""
+
+    def __init__(self, groups: Groups) -> None:
+        self._groups = groups
+        self._births: dict[int, int | None] = {}
+        """When each known process began. Its number alone could be given to another one."""
+        self._scopes: set[str] = set()
+
+    def find(self, group: str, named: Iterable[int] = ()) -> list[int]:
+        """`named` are processes of the unit that systemd has just named."""
+        inside = set(self._groups.processes(group))
+        known = {pid for pid, birth in self._births.items() if _birth(pid) == birth}
+        known.update(named)
+        self._scopes = set(filter(self._groups.processes, self._scopes))
+        family = _with_descendants(inside | known)
+        outside = family - inside
+        self._scopes.update(each for each in set(map(_group, outside)) if self._owns(each, family))
+        for scope in self._scopes:
+            outside.update(self._groups.processes(scope))
+        births = {pid: _birth(pid) for pid in outside | known}
+        self._births = {pid: birth for pid, birth in births.items() if birth is not None}
+        return sorted(self._births.keys() - inside)
+
+    def _owns(self, group: str, family: set[int]) -> bool:
+        """Not so if an administrator has started the daemon in a login session."""
+        if not group.endswith(".scope"):
+            return False
+        born = [(_birth(pid), pid) for pid in self._groups.processes(group)]
+        return min((each for each in born if each[0]), default=(0, 0))[1] in family
+
+
+def users_of(directory: str) -> list[str]:
+    """Some processes that keep a mount busy, as "bash 4711". This does not touch the mount."""
+    found = []
+    for pid in filter(str.isdecimal, names_in("/proc")):
+        links = ["cwd", "root", "exe", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
+        if any(f"{_target(f'/proc/{pid}/{each}')}/".startswith(f"{directory}/") for each in links):
+            found.append(f"{text_of(f'/proc/{pid}/comm').strip()} {pid}")
+        if len(found) == _MOST_USERS:
+            break
+    return found
+
+
+def _with_descendants(pids: set[int]) -> set[int]:
+    found, new = set(pids), pids
+    while new:
+        tasks = [
+            f"/proc/{pid}/task/{each}" for pid in new for each in names_in(f"/proc/{pid}/task")
+        ]
+        new = {int(pid) for task in tasks for pid in text_of(f"{task}/children").split()} - found
+        found |= new
+    return found
+
+
+def _birth(pid: int) -> int | None:
+    """In clock ticks since the boot: proc_pid_stat(5). None if it has ended."""
+    fields = text_of(f"/proc/{pid}/stat").rpartition(") ")[2].split()
+    has_ended = not fields or (fields[0] in "ZX" and fields[17] == "1")  # no thread is left
+    return None if has_ended else int(fields[19])
+
+
+def _group(pid: int) -> str:
+    lines = text_of(f"/proc/{pid}/cgroup").splitlines()
+    return next((each.removeprefix("0::") for each in lines if each.startswith("0::")), "")
+
+
+def _target(link: str) -> str:
+    with suppress(OSError):
+        return os.readlink(link)
+    return ""

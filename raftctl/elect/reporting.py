@@ -1,0 +1,111 @@
+"""`Reporting`: keeps this agent's key under raftd/agents/ up to date. Call `publish` regularly."""
+
+from __future__ import annotations
+
+from shlex import join, quote
+
+from raftctl.elect.files import Files
+from raftctl.elect.host import Host
+from raftctl.elect.obstacles import NO_KEEPER, Obstacles
+from raftctl.elect.queue import Queue
+from raftctl.elect.runner import Runner
+from raftctl.elect.settings import Settings, path_of
+from raftctl.elect.states import State
+from raftctl.elect.tenure import Tenure
+from raftctl.elect.unit import ip_of
+from raftctl.failure import Failure
+from raftctl.plain_files import text_of
+from raftd.client.values import Put
+from raftd.errors import CallFailed
+from raftd.workloads import agents, keys
+from raftd.workloads.agents import Report
+from raftd.workloads.services import agent_of
+
+LOOK_S = 2.0
+"""How often the unit's file is read, and a write that has failed is repeated."""
+_PHASES = {
+    State.WAITING: agents.WAITING,
+    State.CLAIMING: agents.CLAIMING,
+    State.STARTING: agents.STARTING,
+    State.RUNNING: agents.RUNNING,
+    State.RESTARTING: agents.RESTARTING,
+    State.HELD: agents.HOLDING,
+    State.STOPPING: agents.STOPPING,
+    State.ENDING: agents.STOPPING,
+}
+
+
+class Reporting:
+    """`settings` are those that the agent uses."""
+
+    def __init__(
+        self, settings: Settings, tenure: Tenure, queue: Queue, host: Host, files: Files
+    ) -> None:
+        self._settings = settings
+        self._tenure = tenure
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._reset_ms = files.reset_ms()
+        self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
+        self._about_file = ""
+        self._published: tuple[int, Report] | None = None
+        """With its lease."""
+        self._read_at = self._retry_at = 0.0
+
+    def publish(self, state: State, runner: Runner, obstacles: Obstacles) -> None:
+        place, now = self._tenure.place, self._host.now()
+        if place is None or state not in _PHASES or now < self._retry_at:
+            return
+        if now >= self._read_at:
+            self._read_at, self._about_file = now + LOOK_S, self._compare_file()
+        ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
+        is_running = state is State.RUNNING
+        report = Report(
+            phase=_PHASES[state],
+            units=tuple(runner.comparable),
+            obstacles=obstacles.in_files if is_running else obstacles.found,
+            settings=self._about_file or (_about_set(runner) if is_running else ""),
+            conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
+            fence=self._fence(state, obstacles),
+            reset_ms=self._reset_ms,
+            exclusive=bool(self._settings.check and self._settings.check.exclusive),
+            boot=self._boot,
+        )
+        if (place.lease, report) == self._published:
+            return
+        key = keys.report_of(self._queue.unit, place.lease)
+        try:
+            self._queue.write(Put(key, agents.encode(report), lease=place.lease))
+        except CallFailed:
+            self._published, self._retry_at = None, self._host.now() + LOOK_S
+        else:
+            self._published = (place.lease, report)
+            if self._reset_ms:
+                self._files.forget_reset()
+
+    def _compare_file(self) -> str:
+        name = self._queue.unit
+        try:
+            if self._host.settings(name) == self._settings:
+                return ""
+        except Failure as failure:
+            return str(failure)
+        remedy = f"systemctl kill --signal=KILL {quote(agent_of(name))}"
+        return f"{path_of(name)} has changed, and is not in use until `{remedy}`"
+
+    def _fence(self, state: State, obstacles: Obstacles) -> str:
+        if self._tenure.is_fenced:
+            return agents.FENCE_ON
+        if not self._settings.margins.fences:
+            return ""
+        if NO_KEEPER in obstacles.found:
+            return agents.FENCE_MISSING
+        is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
+        return agents.UNFENCED if is_serving else agents.FENCE_ON
+
+
+def _about_set(runner: Runner) -> str:
+    if not (names := runner.unstarted):
+        return ""
+    return f"its set has grown, and does not run whole until `systemctl start {join(names)}`"

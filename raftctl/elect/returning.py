@@ -1,0 +1,53 @@
+"""`Returning`: a standby asks for the set if it is preferred, and has been fit for long enough."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftctl.elect.host import Host
+from raftctl.elect.queue import Place, Queue
+from raftd.client.values import Compare, Put
+from raftd.errors import CallFailed
+from raftd.workloads import keys, preferences
+from raftd.workloads.services import WAITS
+
+LOOK_S = 2.0
+
+
+class Returning:
+    """For one place in the queue. Call `look` regularly while it waits."""
+
+    def __init__(self, queue: Queue, host: Host) -> None:
+        self._queue = queue
+        self._host = host
+        self._fit_since = self._look_at = host.now()
+
+    def look(self, place: Place) -> None:
+        now = self._host.now()
+        if place.state != WAITS:
+            self._fit_since = now
+        elif now >= self._look_at:
+            self._look_at = now + LOOK_S
+            with suppress(CallFailed):
+                self._ask_if_due(place, now)
+
+    def _ask_if_due(self, place: Place, now: float) -> None:
+        queue = self._queue
+        if not (preference := queue.preference()).returns:
+            return
+        node, drained = queue.own(place).node, queue.drained()
+        if node in drained:
+            self._fit_since = now
+        if preferences.should_return(
+            preference,
+            queue.candidates(),
+            drained,
+            place.lease,
+            fit_ms=(now - self._fit_since) * 1000,
+            is_rebooting=queue.get(keys.REBOOT) is not None,
+        ):
+            wish, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
+            # An administrator may just have moved the set, and so suspended the return.
+            same = Compare(preferred, value=preferences.encode(preference))
+            only_if = [Compare(wish, absent=True), same]
+            queue.write(Put(wish, node, lease=place.lease), only_if=only_if)

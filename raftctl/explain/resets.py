@@ -1,0 +1,28 @@
+"""`resets`: which hosts their watchdog has reset, from the history of the agents' reports."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import NamedTuple
+
+from raftctl.explain.moves import SEARCHED, history, text
+from raftctl.session import Session
+from raftd.workloads import agents
+from raftd.workloads.keys import AGENTS
+
+
+class Reset(NamedTuple):
+    """`time_ms` is by the clock of that host."""
+
+    time_ms: int
+    node: str
+
+
+def resets(session: Session, unit: str, since: int) -> list[Reset]:
+    """Those that an agent of the unit has first reported after the revision `since`, the oldest
+    first. An agent repeats its host's last reset in each report. Raises Failure."""
+    first: dict[Reset, int] = {}
+    for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
+        if time_ms := agents.decode(text(event.get("value"))).reset_ms:
+            first[Reset(time_ms, event["node"])] = event["revision"]
+    return sorted(each for each, revision in first.items() if revision > since)

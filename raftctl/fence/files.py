@@ -1,0 +1,108 @@
+"""What the agents and the keeper tell each other: `FenceFiles` for an agent, `KeeperFiles`.
+
+/run/raftd-elect/NAME.fence     `until` of a fenced set, in ms. It exists from before the start
+                                until nothing of the set is left, or the set is held.
+/run/raftd-elect/keeper         "ready" or "stopping". It counts only while a keeper has locked it.
+/etc/raftd/elected/NAME.reset   The time of day in ms at which the keeper stopped feeding because of
+                                this set. It is removed if no reset follows.
+"""
+
+# ruff: noqa: PTH110, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Collection
+from contextlib import suppress
+
+from raftctl.plain_files import numbers_in, overwrite, remove
+
+READY, STOPPING = b"ready", b"stopping"
+_RUN, _SAVED = "/run/raftd-elect", "/etc/raftd/elected"
+
+
+class FenceFiles:
+    """For the agent of the unit `name`. All paths begin with `top`."""
+
+    def __init__(self, name: str, top: str) -> None:
+        self._name = name
+        self._top = top
+        self._run = f"{top}{_RUN}"
+        self._saved = f"{top}{_SAVED}"
+
+    def is_fenced(self) -> bool:
+        return os.path.exists(f"{self._run}/{self._name}.fence")
+
+    def save_fence(self, until: float | None) -> None:
+        """None ends the fencing. Raises OSError."""
+        if until is None:
+            remove(f"{self._run}/{self._name}.fence")
+        else:
+            overwrite(f"{self._run}/{self._name}.fence", b"%20d" % (until * 1000))
+
+    def has_keeper(self) -> bool:
+        return self._keeper() == READY
+
+    def keeper_is_stopping(self) -> bool:
+        return self._keeper() == STOPPING
+
+    def _keeper(self) -> bytes:
+        with suppress(OSError), open(f"{self._run}/keeper", "rb", 0) as file:
+            try:
+                os.lockf(file.fileno(), os.F_TEST, 0)
+            except (BlockingIOError, PermissionError):
+                return file.read()
+        return b""
+
+    def reset_ms(self) -> int:
+        """When this set made the keeper reset the host, or 0. Ask before the first write."""
+        is_first_since_boot = not os.path.exists(f"{self._run}/{self._name}")
+        noted = numbers_in(f"{self._saved}/{self._name}.reset") if is_first_since_boot else []
+        return next(iter(noted), 0)
+
+    def forget_reset(self) -> None:
+        if not self.is_fenced():  # or the note may be a new one
+            with suppress(OSError):
+                remove(f"{self._saved}/{self._name}.reset")
+
+
+class KeeperFiles:
+    """Raises BlockingIOError or PermissionError if another keeper runs."""
+
+    def __init__(self, top: str = "") -> None:
+        self._run = f"{top}{_RUN}"
+        self._saved = f"{top}{_SAVED}"
+        self._own = os.open(f"{self._run}/keeper", os.O_RDWR | os.O_CREAT, 0o644)
+        os.lockf(self._own, os.F_TLOCK, 0)
+        self.say(b"")
+
+    def say(self, word: bytes) -> None:
+        os.ftruncate(self._own, os.pwrite(self._own, word, 0))
+
+    def deadlines(self) -> dict[str, float]:
+        """`until` for each fenced set. Raises OSError, ValueError: what is unknown is not safe."""
+        found = {}
+        for entry in os.listdir(self._run):
+            if entry.endswith(".fence"):
+                with suppress(FileNotFoundError), open(f"{self._run}/{entry}", "rb", 0) as file:
+                    # Twice, because a read during a write may mix digits. An empty file is new.
+                    texts = [os.pread(file.fileno(), 20, 0) for _ in range(2)]
+                    times = [int(each) / 1000 for each in texts if each]
+                    found[entry.removesuffix(".fence")] = min(times, default=math.inf)
+        return found
+
+    def note_reset(self, late: Collection[str], saved: Collection[str]) -> None:
+        """A reset is near because of the `late` sets, but no longer because of the `saved` ones.
+        This waits for the disk. Raises OSError."""
+        for name in saved:
+            remove(f"{self._saved}/{name}.reset")
+        for name in late:
+            overwrite(f"{self._saved}/{name}.reset", b"%d\n" % (time.time() * 1000))
+        for path in (*(f"{self._saved}/{name}.reset" for name in late), self._saved):
+            file = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(file)
+            finally:
+                os.close(file)

@@ -1,0 +1,103 @@
+"""`main(argv)`: the program /usr/lib/raftd/fence DEVICE, which the service raftd-fence@DEVICE runs.
+
+After SIGTERM it goes on until no fenced set is left, and then disarms the watchdog. If it ends in
+any other way, the watchdog resets the host unless the next process is there in time.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from queue import SimpleQueue
+
+from raftctl.exit_codes import ExitCode
+from raftctl.fence.device import TIMEOUT_S, Device, Unfit
+from raftctl.fence.files import KeeperFiles
+from raftctl.fence.keeper import TURN_S, Keeper
+from raftctl.notify import notify
+
+DEVICE_S = 10.0
+"""At boot, the device may appear so late."""
+_STOP = {signal.SIGTERM, signal.SIGINT}
+_STACK_BYTES = 256 << 10
+_ALL_PAGES_ONCE_USED = 1 | 2 | 4  # mlockall(2): MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
+
+
+def main(argv: Sequence[str], top: str = "") -> int:
+    """Returns the exit status. Messages go to the journal, through standard error."""
+    if len(argv) != 1:
+        print("usage: fence watchdog0|softdog", file=sys.stderr)
+        return ExitCode.USAGE
+    signal.pthread_sigmask(signal.SIG_BLOCK, _STOP)
+    try:
+        try:
+            files = KeeperFiles(top)
+        except (BlockingIOError, PermissionError):
+            raise Unfit("another raftd-fence@ service runs, and one is enough") from None
+        _keep(Device(argv[0], top), files)
+    except Unfit as problem:
+        print(f"<3>{problem}", file=sys.stderr)
+        return problem.code
+    except (OSError, ValueError) as error:
+        print(f"<3>cannot feed the watchdog: {error}", file=sys.stderr)
+        return ExitCode.FAILED
+    return ExitCode.OK
+
+
+def _keep(device: Device, files: KeeperFiles) -> None:
+    keeper = Keeper(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
+    _begin(keeper)
+    with suppress(OSError):
+        notify(f"READY=1\nSTATUS=has the watchdog {device.path}", TURN_S)
+    changes: SimpleQueue[frozenset[str]] = SimpleQueue()
+    threading.stack_size(_STACK_BYTES)
+    threading.Thread(target=_note, args=(changes, files), daemon=True).start()
+    _avoid_delays()
+    must_end, late = False, frozenset[str]()
+    while keeper.turn(must_end=must_end):
+        if keeper.late != late:
+            changes.put(late := keeper.late)
+        must_end |= signal.sigtimedwait(_STOP, TURN_S) is not None
+
+
+def _begin(keeper: Keeper) -> None:
+    """The first turn, which opens the device."""
+    give_up_at = time.monotonic() + DEVICE_S
+    while True:
+        try:
+            keeper.turn(must_end=False)
+        except Unfit as problem:
+            if problem.code != ExitCode.NOT_FOUND or time.monotonic() > give_up_at:
+                raise
+            time.sleep(TURN_S)
+        else:
+            return
+
+
+def _avoid_delays() -> None:
+    """Neither a busy CPU nor a busy disk should reset the host. A container may forbid both."""
+    with suppress(OSError):
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
+    with suppress(ImportError):
+        import ctypes  # noqa: PLC0415 - the first feed must not wait for it
+
+        ctypes.CDLL(None).mlockall(_ALL_PAGES_ONCE_USED)
+
+
+def _note(changes: SimpleQueue[frozenset[str]], files: KeeperFiles) -> None:
+    """In a thread of its own, because the journal and the disk may hang."""
+    before = frozenset[str]()
+    while True:
+        late = changes.get()
+        names = " and ".join(sorted(late))
+        line = f"<2>{names} has not stopped: the watchdog resets this host within {TIMEOUT_S} s"
+        with suppress(OSError):
+            files.note_reset(late - before, before - late)
+        with suppress(OSError):
+            print(line if late else "<4>feeds the watchdog again", file=sys.stderr, flush=True)
+        before = late

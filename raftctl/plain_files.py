@@ -1,0 +1,41 @@
+"""Reads and writes small files, for the agent and the fence keeper. Unreadable ones are empty."""
+
+# ruff: noqa: PTH108, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+
+def overwrite(path: str, data: bytes) -> None:
+    """In place, so that the file is never empty in between. Raises OSError."""
+    file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    try:
+        os.ftruncate(file, os.write(file, data))
+    finally:
+        os.close(file)
+
+
+def remove(path: str) -> None:
+    """Raises OSError, unless there is no such file."""
+    with suppress(FileNotFoundError):
+        os.unlink(path)
+
+
+def text_of(path: str) -> str:
+    with suppress(OSError), open(path, errors="replace") as file:
+        return file.read()
+    return ""
+
+
+def numbers_in(path: str) -> list[int]:
+    with suppress(ValueError):
+        return [int(word) for word in text_of(path).split()]
+    return []
+
+
+def names_in(directory: str) -> list[str]:
+    with suppress(OSError):
+        return os.listdir(directory)
+    return []

@@ -1,0 +1,151 @@
+"""`Reading.workloads`: the services, jobs and reboot that raftctl has recorded under raftd/.
+
+It reads only this node's state, so it needs no quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from raftd.api.access import Caller
+from raftd.api.locks import Locks
+from raftd.api.store import Store
+from raftd.state_machine.kv.queries import Event, Item
+from raftd.workloads import agents, jobs, keys, reboots, services
+from raftd.workloads.condition import Service
+from raftd.workloads.jobs import SUCCESS, Run
+from raftd.workloads.reboots import Turn
+from raftd.workloads.services import Candidate, Move
+
+_CHANGES = 50
+"""So many changes of a set's reports are searched for the beginning of its stop or start."""
+
+
+class Workloads(NamedTuple):
+    """All that is recorded."""
+
+    units: dict[str, Service]
+    jobs: dict[str, Run]
+    """The last run of each. Its node is not looked up if it has succeeded."""
+    boots: dict[str, Item]
+    turn: Turn | None
+    damaged: list[str]
+    """Keys of jobs or of the reboot whose values make no sense."""
+
+
+class Reading:
+    """One look at the store."""
+
+    def __init__(self, store: Store, locks: Locks, caller: Caller, timeout: float) -> None:
+        self._store = store
+        self._locks = locks
+        self._caller = caller
+        self._timeout = timeout
+        self._damaged: list[str] = []
+        self._boots: dict[str, Item] = {}
+
+    async def workloads(self, *, failovers: bool) -> Workloads:
+        """The times of `failovers` cost a query for each unit. Raises CallFailed."""
+        self._boots = await self._below(keys.BOOTS)
+        units, runs = await self._units(failovers=failovers), await self._jobs()
+        return Workloads(units, runs, self._boots, await self._turn(), self._damaged)
+
+    async def _units(self, *, failovers: bool) -> dict[str, Service]:
+        moves = await self._below(keys.SERVICES)
+        queues = await self._queues()
+        queues |= {name: [] for name in moves if name and name not in queues}
+        reports = await self._below(keys.AGENTS) if queues else {}
+        return {
+            name: await self._service(name, queue, reports, moves.get(name) if failovers else None)
+            for name, queue in sorted(queues.items())
+            if not services.is_only_part(queue)
+        }
+
+    async def _queues(self) -> dict[str, list[Candidate]]:
+        """In one query: on a busy host, each one waits long for its thread."""
+        name = keys.UNITS.removesuffix("/").encode()
+        found: dict[str, list[Candidate]] = {}
+        for each in await self._locks.list(
+            name, below=True, stale=True, caller=self._caller, timeout=self._timeout
+        ):
+            candidate = Candidate(each.node, each.lease, _text(each.process), each.since_ms)
+            found.setdefault(_text(each.lock).removeprefix(keys.UNITS), []).append(candidate)
+        return {unit: services.merge_hold(queue) for unit, queue in found.items() if unit}
+
+    async def _service(
+        self, unit: str, queue: list[Candidate], reports: Mapping[str, Item], move: Item | None
+    ) -> Service:
+        own, later_boot = {}, ""
+        for each in queue:
+            if item := reports.get(keys.report_of(unit, each.lease).removeprefix(keys.AGENTS)):
+                own[each.lease] = agents.decode(item.value)
+                boot = self._boots.get(each.node)
+                if each is queue[0] and boot and boot.modified > item.modified:
+                    later_boot = _text(boot.value)
+        service = Service(queue, own, boot=later_boot)
+        if own and not service.says_it_runs:
+            changes = [
+                agents.Change(_text(each.key), each.time_ms, agents.decode(each.value or b""))
+                for each in await self._history(f"{keys.AGENTS}{unit}/", _CHANGES, prefix=True)
+            ]
+            service = service._replace(changes=changes)
+        if move and services.decode(Move(), move.value).is_failover:
+            for event in await self._history(f"{keys.SERVICES}{unit}"):
+                service = service._replace(failover_ms=event.time_ms)
+        return service
+
+    async def _jobs(self) -> dict[str, Run]:
+        found = {}
+        for name, item in (await self._below(keys.JOBS)).items():
+            try:
+                found[name] = jobs.read(item.value, "", 0, item.modified)
+                if found[name].result != SUCCESS:  # only the history has its node and time
+                    del found[name]
+                    for last in await self._history(f"{keys.JOBS}{name}"):
+                        if last.value is not None:
+                            found[name] = jobs.read(
+                                last.value, last.node, last.time_ms, last.revision
+                            )
+            except ValueError:
+                self._damaged.append(_text(item.key))
+        return found
+
+    async def _turn(self) -> Turn | None:
+        last = next(iter(await self._history(keys.REBOOT)), None)
+        if last is None or last.value is None:
+            return None
+        try:
+            return reboots.read(last.value, last.time_ms, last.revision)
+        except ValueError:
+            self._damaged.append(keys.REBOOT)
+            return None
+
+    async def _history(
+        self, key: str, limit: int = 1, *, prefix: bool = False
+    ) -> tuple[Event, ...]:
+        found = await self._store.history(
+            key.encode(),
+            prefix=prefix,
+            limit=limit,
+            stale=True,
+            caller=self._caller,
+            timeout=self._timeout,
+        )
+        return found.events
+
+    async def _below(self, prefix: str) -> dict[str, Item]:
+        found: dict[str, Item] = {}
+        after = None
+        while True:
+            page = await self._store.range(
+                prefix.encode(), after=after, stale=True, caller=self._caller, timeout=self._timeout
+            )
+            found |= {_text(each.key).removeprefix(prefix): each for each in page.items}
+            if not page.more:
+                return found
+            after = page.items[-1].key
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="replace")

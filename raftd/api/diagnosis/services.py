@@ -1,0 +1,176 @@
+"""`findings`: what is wrong with one elected unit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from shlex import quote
+
+from raftd.findings import Finding, finding
+from raftd.node.admin.reports import ClusterStatus
+from raftd.quantities import duration
+from raftd.workloads import agents, clocks
+from raftd.workloads.agents import CLAIMING, FENCE_MISSING, UNFENCED
+from raftd.workloads.condition import Condition, Service, judge
+from raftd.workloads.jobs import SILENCE_MS
+from raftd.workloads.services import UNFIT, Candidate, agent_of
+
+_DOWN = {
+    Condition.ABANDONED,
+    Condition.HOST_GONE,
+    Condition.LEFT_OVER,
+    Condition.FAILED,
+    Condition.OVERDUE,
+}
+_FENCES = "systemctl status --all 'raftd-fence@*'"
+
+
+def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condition:
+    """`own_ms` is the time by this node's clock."""
+    members = {each.name: each for each in status.members}
+    down = {each.subject for each in status.findings if each.code == "member-down"} & set(members)
+    gone = {name for name in down if (members[name].last_contact_ms or 0) >= SILENCE_MS}
+    removed = {each.node for each in service.candidates} - set(members)
+    return judge(service, agreed_ms(status, own_ms), down=down | removed, gone=gone)
+
+
+def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:
+    condition = condition_of(service, status, own_ms)
+    words = _Words(unit, service, status, agreed_ms(status, own_ms))
+    if condition in _DOWN:
+        yield words.down(condition)
+    if service.is_held:
+        yield words.held()
+    if condition in _DOWN or condition is Condition.PART:
+        return
+    if condition is Condition.SLOW:
+        yield words.slow()
+    if condition is Condition.AILING:
+        yield words.ailing()
+    if not service.is_held:
+        yield from words.standbys()
+    yield from words.of_the_holder()
+    yield from words.of_the_files()
+
+
+def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
+    return clocks.agreed_ms(own_ms, (each.clock_ms for each in status.members))
+
+
+class _Words:
+    """The findings that a unit can have."""
+
+    def __init__(self, unit: str, service: Service, status: ClusterStatus, now_ms: int) -> None:
+        self._unit = unit
+        self._service = service
+        self._status = status
+        self._now_ms = now_ms
+        self._name = quote(unit)
+        self._agent = quote(agent_of(unit))
+        self._journal = f"journalctl -e -u {self._name}"
+        self._answering = {each.name for each in status.members if each.reachable}
+        self._standbys = [each for each in service.standbys if each.node in self._answering]
+
+    @property
+    def _holder(self) -> Candidate:
+        return self._service.candidates[0]
+
+    def down(self, condition: Condition) -> Finding:
+        if condition is Condition.ABANDONED:
+            forget = f"`raftctl units forget {self._name}` forgets it, if it is retired"
+            cause = f"runs nowhere: no host runs its agent. {forget}"
+            return finding("service-down", self._unit, cause, f"systemctl status {self._agent}")
+        holder, *others = self._service.candidates
+        if condition is Condition.HOST_GONE:
+            cause = f"is not known to run: {holder.node} has its lock, and does not answer"
+            if self._service.is_held:
+                force = f"`raftctl units resume --force {self._name}`"
+                cause += f". If that host is dead, power it off, and end the hold with {force}"
+            host = holder.node if any(m.name == holder.node for m in self._status.members) else None
+            return finding("service-down", self._unit, cause, "raftctl doctor", host)
+        if condition is Condition.LEFT_OVER:
+            cause = f"runs nowhere until the lease of an earlier agent on {holder.node} runs out"
+            return finding("service-down", self._unit, cause, "raftctl units")
+        if condition is Condition.OVERDUE:
+            holder = holder._replace(state=self._changing())
+        failed = [each for each in self._service.candidates if each.has_failed]
+        culprit = min(failed, key=lambda each: each.cannot_start, default=holder)
+        if culprit.cannot_start and condition is Condition.OVERDUE:
+            culprit = holder
+        cause = f"runs nowhere; {_states([holder, *others])}"
+        return finding("service-down", self._unit, cause, self._look_at(culprit), culprit.node)
+
+    def held(self) -> Finding:
+        node, command = self._holder.node, f"raftctl units resume {self._name}"
+        cause, is_here = f"is held on {node}, and does not fail over", node == self._status.node
+        return finding("service-held", self._unit, cause, command, blocks=is_here)
+
+    def slow(self) -> Finding:
+        node = self._holder.node
+        cause = f"does not serve; on {node}: {self._changing()}"
+        return finding("service-slow", self._unit, cause, "systemctl list-jobs", node)
+
+    def ailing(self) -> Finding:
+        cause = _states([self._holder])
+        return finding("service-ailing", self._unit, cause, self._journal, self._holder.node)
+
+    def standbys(self) -> Iterator[Finding]:
+        node, broken = self._holder.node, [*filter(self._service.is_faulty, self._standbys)]
+        why, command = "no other host runs its agent", f"systemctl status {self._agent}"
+        host = min(self._answering - {node}, default=None)
+        if broken:
+            why, command, host = _states(broken), self._look_at(broken[0]), broken[0].node
+            why += "; repair it there"
+            if not all(each.cannot_start or each.state == UNFIT for each in broken):
+                why += f", then restart {agent_of(self._unit)}"
+        if len(broken) < len(self._standbys):
+            if broken:
+                yield finding("standby-broken", self._unit, why, command, host)
+        elif len(self._status.members) > 1:
+            cause, is_here = f"cannot fail over from {node}; {why}", node == self._status.node
+            yield finding("service-no-standby", self._unit, cause, command, host, blocks=is_here)
+
+    def of_the_holder(self) -> Iterator[Finding]:
+        node, report = self._holder.node, self._service.report(self._holder)
+        if report.conflicts:
+            others = "; ".join(f"the device {mac} also has {ip}" for ip, mac in report.conflicts)
+            cause = f"runs on {node}, but {others}"
+            yield finding("address-conflict", self._unit, cause, "ip neighbour", node)
+        if report.fence in {UNFENCED, FENCE_MISSING} and self._service.says_it_runs:
+            cause = (
+                f"runs on {node} without the fence that its file asks for. That needs a working"
+                " raftd-fence@ service there, and a new start of the set"
+            )
+            yield finding("service-unfenced", self._unit, cause, _FENCES, node)
+
+    def of_the_files(self) -> Iterator[Finding]:
+        holder, report = self._holder, self._service.report
+        show = f"raftctl units show {self._name}"
+        differing = [
+            each._replace(state=" and ".join(differences))
+            for each in self._standbys
+            if (differences := agents.differences(report(holder), report(each)))
+        ]
+        if differing:
+            cause = f"its set is not the same as on {holder.node}; {_states(differing)}"
+            yield finding("standby-differs", self._unit, cause, show, differing[0].node)
+        faults = [each._replace(state=report(each).settings) for each in (holder, *self._standbys)]
+        if self._service.says_it_runs and report(holder).obstacles:
+            state = f"could not start again: {', '.join(report(holder).obstacles)}"
+            faults.append(holder._replace(state=state))
+        if faults := [each for each in faults if each.state]:
+            yield finding("service-setup", self._unit, _states(faults), show, faults[0].node)
+
+    def _changing(self) -> str:
+        report = self._service.report(self._holder)
+        phase = report.phase if report.is_busy and report.phase != CLAIMING else "starting"
+        return f"has been {phase} for {duration(self._service.changing_ms(self._now_ms))}"
+
+    def _look_at(self, candidate: Candidate) -> str:
+        """The command that shows why the set does not run on that host."""
+        if self._service.report(candidate).fence == FENCE_MISSING:
+            return _FENCES
+        return f"systemctl status {self._name}" if candidate.cannot_start else self._journal
+
+
+def _states(candidates: Iterable[Candidate]) -> str:
+    return "; ".join(f"on {each.node}: {each.state}" for each in candidates)

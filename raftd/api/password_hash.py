@@ -1,0 +1,76 @@
+"""Hashes of passwords, in bcrypt like etcd's: `make` and `matches`.
+
+Both block for some 60 ms, and raise Refused if the system's libcrypt is missing. The first call
+loads it.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import re
+from functools import cache
+from typing import Any
+
+from raftd.errors import Invalid, Refused
+
+MAX_BYTES = 72
+"""bcrypt ignores the rest of a password."""
+COST, MAX_COST = 10, 16
+"""Each step doubles the time. The first is etcd's default, and the second takes seconds."""
+_FORM = re.compile(r"\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{53}")
+_LIBRARIES = "libcrypt.so.1", "libcrypt.so.2"
+_SALT_BYTES = 16
+_WORK_BYTES = 32_768  # sizeof(struct crypt_data)
+
+
+def is_usable(hashed: str) -> bool:
+    match = _FORM.fullmatch(hashed)
+    return match is not None and 4 <= int(match[1]) <= MAX_COST
+
+
+def make(password: str) -> str:
+    """Raises Invalid."""
+    if not 0 < len(password.encode()) <= MAX_BYTES or "\0" in password:
+        raise Invalid(f"a password has 1 to {MAX_BYTES} bytes, and no NUL")
+    hashed = _crypt(password, None)
+    if not is_usable(hashed):
+        raise Refused("this system's libcrypt has no bcrypt; install libxcrypt 4 or later")
+    return hashed
+
+
+def matches(password: str, hashed: str) -> bool:
+    """Without a usable hash it takes as long, so that the time does not show which names exist."""
+    found = _crypt(password, hashed if is_usable(hashed) else None)
+    return is_usable(hashed) and "\0" not in password and hmac.compare_digest(found, hashed)
+
+
+def _crypt(password: str, like: str | None) -> str:
+    """With the salt and the cost of the hash `like`, or with a new salt. Empty if that fails."""
+    library, buffer = _library()
+    setting = like.encode() if like else None
+    if setting is None:
+        salt = os.urandom(_SALT_BYTES)
+        output = buffer(_WORK_BYTES)
+        setting = library.crypt_gensalt_rn(b"$2b$", COST, salt, len(salt), output, len(output))
+    phrase, work = password.encode()[:MAX_BYTES], buffer(_WORK_BYTES)
+    found: bytes | None = setting and library.crypt_rn(phrase, setting, work, len(work))
+    return (found or b"").decode()
+
+
+@cache
+def _library() -> tuple[Any, Any]:
+    """The library, and what makes a buffer for it. Its calls release the GIL."""
+    import ctypes  # noqa: PLC0415 - a node without passwords does not need it
+
+    text, number = ctypes.c_char_p, ctypes.c_int
+    for name in _LIBRARIES:
+        try:
+            library = ctypes.CDLL(name)
+            library.crypt_rn.argtypes = text, text, text, number
+            library.crypt_gensalt_rn.argtypes = text, ctypes.c_ulong, text, number, text, number
+        except (OSError, AttributeError):
+            continue
+        library.crypt_rn.restype = library.crypt_gensalt_rn.restype = text
+        return library, ctypes.create_string_buffer
+    raise Refused("passwords need the library libcrypt (libxcrypt); run: apt install libcrypt1")

@@ -1,0 +1,127 @@
+"""Which certificates and revocation lists need an administrator: `warnings`, and `summary`.
+
+Something is due in the last quarter of its lifetime, at most 30 days before its end. It is not due
+while a valid renewal stands beside it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable, Iterable, Iterator
+from contextlib import suppress
+from functools import lru_cache
+
+import msgspec
+
+from raftd.config import x509
+
+_DAY = 86_400
+_NOTICE = 30 * _DAY
+_NAMED = 3
+_RELOAD = "renew it, then `raftctl reload`"
+
+
+class Lifetime(msgspec.Struct, frozen=True):
+    """Of one certificate or list, in Unix seconds. Its renewals have the same `identity`."""
+
+    identity: Hashable
+    what: str
+    start: float
+    end: float
+    remedy: str = _RELOAD
+    start_counts: bool = True
+    """Whether it is refused before its start."""
+
+    def is_valid(self, now: float) -> bool:
+        return now <= self.end and (self.start <= now or not self.start_counts)
+
+    def warning(self, now: float) -> str | None:
+        left = self.end - now
+        if left < 0:
+            return f"{self.what} has expired: {self.remedy}; or set the host's clock"
+        if not self.is_valid(now):
+            return f"{self.what} is not yet valid: set the host's clock, or wait"
+        if left > min(_NOTICE, (self.end - self.start) / 4):
+            return None
+        when = f"{left / _DAY:.0f} days" if left >= 2 * _DAY else f"{math.ceil(left / 3600)} h"
+        return f"{self.what} expires in {when}: {self.remedy}"
+
+
+def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
+    """One for each that is due, the earliest end first."""
+    best: dict[Hashable, Lifetime] = {}
+    for each in sorted(lifetimes, key=lambda each: (each.is_valid(now), each.end)):
+        best[each.identity] = each
+    found = (each.warning(now) for each in sorted(best.values(), key=lambda each: each.end))
+    return [each for each in found if each]
+
+
+def summary(sentences: list[str]) -> str | None:
+    """The cause of one finding."""
+    more = [f"And {len(sentences) - _NAMED} more"] if len(sentences) > _NAMED else []
+    return ". ".join([*sentences[:_NAMED], *more]) or None
+
+
+@lru_cache(maxsize=8)
+def of_chain(file: str, pem: str, remedy: str = _RELOAD) -> tuple[Lifetime, ...]:
+    """A certificate that this node shows, and the CAs that follow it in its file."""
+    own, signers = _certificates(pem)[:1], _certificates(pem)[1:]
+    first = (Lifetime(file, f"{file}: certificate", e.start, e.end, remedy) for e in own)
+    return (*first, *(_of_authority(file, each) for each in signers))
+
+
+@lru_cache(maxsize=8)
+def of_authorities(file: str, pem: str) -> tuple[Lifetime, ...]:
+    return tuple(_of_authority(file, each) for each in _certificates(pem))
+
+
+def _of_authority(file: str, ca: x509.Certificate) -> Lifetime:
+    """A CA with another key is no renewal: it has not signed what the old one has."""
+    return Lifetime((file, ca.subject, ca.key), f'{file}: the CA "{ca.title}"', ca.start, ca.end)
+
+
+@lru_cache(maxsize=8)
+def of_lists(file: str, pem: str) -> tuple[Lifetime, ...]:
+    remedy = "it stays in use; make a new one, then `raftctl reload`"
+    return tuple(
+        Lifetime(each.issuer, _list_in(file, each), each.start, each.end, remedy, False)
+        for each in _lists(pem)
+    )
+
+
+def of_client(name: str, certificates: Iterable[bytes]) -> Iterator[Lifetime]:
+    """The certificates of a client that have the same common name renew each other."""
+    what = f'a certificate of the client "{name}"'
+    remedy = "give a new one to `raftctl clients add`, or remove the client"
+    for der in certificates:
+        with suppress(ValueError):  # an administrator can put anything into the list
+            each = x509.certificate(der)
+            yield Lifetime((name, each.title), what, each.start, each.end, remedy, False)
+
+
+@lru_cache(maxsize=8)
+def stray_lists(file: str, pem: str, authorities: str) -> tuple[str, ...]:
+    """A warning for each list in `pem` that belongs to none of the `authorities`."""
+    known = {each.subject for each in _certificates(authorities)}
+    return tuple(
+        f"{_list_in(file, each)} belongs to no CA in ca_file: it stays in use; add its CA, or"
+        " remove the list, then `raftctl reload`"
+        for each in _lists(pem)
+        if each.issuer not in known
+    )
+
+
+def _list_in(file: str, revoked: x509.RevocationList) -> str:
+    return f'{file}: the revocation list of "{revoked.title}"'
+
+
+def _certificates(pem: str) -> list[x509.Certificate]:
+    with suppress(ValueError):  # OpenSSL reads more than DER
+        return [x509.certificate(each) for each in x509.blocks(pem, "CERTIFICATE")]
+    return []
+
+
+def _lists(pem: str) -> list[x509.RevocationList]:
+    with suppress(ValueError):  # who loads the file refuses it
+        return [x509.revocation_list(each) for each in x509.blocks(pem, "X509 CRL")]
+    return []

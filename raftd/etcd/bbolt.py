@@ -1,0 +1,103 @@
+"""The files of bbolt, etcd's database: `write` makes one. raftd.offline.etcd reads them.
+
+A file consists of pages. Pages 0 and 1 are meta pages: the valid one with the higher transaction
+number names the root of a B+ tree. The values in that tree are buckets, which are trees again. A
+node of a tree has a header, an array of elements, and their keys and values. It may overflow into
+further pages. A small bucket has its only node inline, in its value. Numbers are little-endian.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain, islice
+from struct import Struct
+from typing import BinaryIO
+
+Pair = tuple[bytes, bytes]
+
+HEADER = Struct("<QHHI")  # page, kind, elements, further pages
+META = Struct("<4sIIIQQQQQ")  # magic, version, page size, 0, root, 0, freelist, pages, transaction
+BRANCH_ELEMENT = Struct("<IIQ")  # distance to the key, key size, child
+LEAF_ELEMENT = Struct("<IIII")  # is a bucket, distance to the key, key size, value size
+BUCKET = Struct("<Q8x")  # root; 0: inline
+BRANCH, LEAF, _META_PAGE, _FREELIST = 1, 2, 4, 16
+MAGIC = bytes.fromhex("edda0ced")
+VERSION = 2
+_LEAVES, _LEAVES_OF_BUCKETS, _BRANCHES = range(3)
+
+
+def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[Pair]], page_size: int = 4096) -> None:
+    """Write a database to the empty `file`. Each bucket's keys must ascend."""
+    file.seek(2 * page_size)
+    freelist = _append(file, page_size, _FREELIST, 0, b"")
+    heads = [
+        (name, BUCKET.pack(_write_tree(file, page_size, buckets[name], of_buckets=False)))
+        for name in sorted(buckets)
+    ]
+    root = _write_tree(file, page_size, heads, of_buckets=True)
+    pages = file.tell() // page_size
+    file.seek(0)
+    for transaction in (0, 1):
+        meta = META.pack(MAGIC, VERSION, page_size, 0, root, 0, freelist, pages, transaction)
+        _append(file, page_size, _META_PAGE, 0, meta + fnv1a(meta))
+
+
+def _write_tree(file: BinaryIO, page_size: int, pairs: Iterable[Pair], *, of_buckets: bool) -> int:
+    """Returns the root. Each level takes the nodes of the one below as they are written, so only a
+    few of them are in memory."""
+    nodes = _write_nodes(file, page_size, pairs, _LEAVES_OF_BUCKETS if of_buckets else _LEAVES)
+    while len(first := list(islice(nodes, 2))) > 1:
+        nodes = _write_nodes(file, page_size, chain(first, nodes), _BRANCHES)
+    return int.from_bytes(first[0][1])
+
+
+def _write_nodes(
+    file: BinaryIO, page_size: int, pairs: Iterable[Pair], level: int
+) -> Iterator[Pair]:
+    """Yields the first key of each node, and its page. Those are the pairs of a branch."""
+    for group in _groups(pairs, page_size):
+        elements, data = bytearray(), bytearray()
+        for key, value in group:
+            distance = len(group) * LEAF_ELEMENT.size - len(elements) + len(data)
+            if level == _BRANCHES:
+                elements += BRANCH_ELEMENT.pack(distance, len(key), int.from_bytes(value))
+                data += key
+            else:
+                is_bucket = level == _LEAVES_OF_BUCKETS
+                elements += LEAF_ELEMENT.pack(is_bucket, distance, len(key), len(value))
+                data += key + value
+        kind = BRANCH if level == _BRANCHES else LEAF
+        page = _append(file, page_size, kind, len(group), bytes(elements + data))
+        yield group[0][0] if group else b"", page.to_bytes(8)
+
+
+def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
+    """What goes into each node. Only a root gets fewer than two: when bbolt rebalances, it panics
+    at a branch with one child."""
+    full: list[Pair] = []
+    group: list[Pair] = []
+    used = HEADER.size
+    for pair in pairs:
+        size = LEAF_ELEMENT.size + len(pair[0]) + len(pair[1])
+        if len(group) >= 2 and used + size > page_size:
+            full, group, used = group, [], HEADER.size
+        group.append(pair)
+        used += size
+        if full and len(group) == 2:
+            yield full
+            full = []
+    yield full + group
+
+
+def _append(file: BinaryIO, page_size: int, kind: int, count: int, body: bytes) -> int:
+    page, further = file.tell() // page_size, (HEADER.size + len(body) - 1) // page_size
+    node = HEADER.pack(page, kind, count, further) + body
+    file.write(node.ljust((1 + further) * page_size, b"\0"))
+    return page
+
+
+def fnv1a(data: bytes) -> bytes:
+    value = 0xCBF29CE484222325
+    for byte in data:
+        value = (value ^ byte) * 0x100000001B3 % 2**64
+    return value.to_bytes(8, "little")

@@ -1,0 +1,114 @@
+"""Health checks: /health, /readyz, /livez and their single checks, and gRPC's health service."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from urllib.parse import parse_qs
+
+import msgspec
+import trio
+
+from raftd.errors import CallFailed
+from raftd.etcd import status
+from raftd.etcd.call import Call
+from raftd.etcd.gateway import JSON
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.http.exchange import TEXT
+
+Check = Callable[[Call], Awaitable[str]]
+"""Returns why it fails, or ""."""
+
+
+async def _read(call: Call, *, stale: bool) -> str:
+    endpoints = call.api.endpoints
+    if not stale and endpoints.leader is None:
+        return "RAFT NO LEADER"
+    try:
+        await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
+    except CallFailed as error:
+        return f"RANGE ERROR:{error}"
+    return "" if stale or endpoints.is_upgraded else status.NOT_CAPABLE.text
+
+
+async def _corruption(call: Call) -> str:
+    return call.api.endpoints.wrong_state or ""
+
+
+async def _learner(call: Call) -> str:
+    is_learner = call.api.endpoints.report(caller=call.caller).role == "learner"
+    return "this member is a learner" if is_learner else ""
+
+
+_SERIALIZABLE: dict[str, Check] = {"serializable_read": partial(_read, stale=True)}
+_CHECKS: dict[str, dict[str, Check]] = {
+    "livez": _SERIALIZABLE,
+    "readyz": {
+        "data_corruption": _corruption,
+        **_SERIALIZABLE,
+        "linearizable_read": partial(_read, stale=False),
+        "non_learner": _learner,
+    },
+}
+PATHS = [f"/{page}/{name}".removesuffix("/") for page in _CHECKS for name in ("", *_CHECKS[page])]
+
+
+def _target(call: Call) -> tuple[str, dict[str, list[str]]]:
+    path, _, query = call.exchange.path.decode("latin-1").partition("?")
+    return path, parse_qs(query, keep_blank_values=True)
+
+
+def health(call: Call, _: Message) -> None:
+    """/health"""
+
+    async def check() -> None:
+        reason = await _read(call, stale=_target(call)[1].get("serializable") == ["true"])
+        body = {"health": "false" if reason else "true", "reason": reason}
+        call.exchange.respond(503 if reason else 200, JSON, msgspec.json.encode(body))
+
+    call.spawn(check)
+
+
+def checks(call: Call, _: Message) -> None:
+    """One of PATHS. As in etcd, `?verbose` lists the checks, and `?exclude=NAME` skips one."""
+    path, query = _target(call)
+    page, _, only = path[1:].partition("/")
+    skipped = set(query.get("exclude", ()))
+    if query.get("serializable") == ["true"]:
+        skipped.add("linearizable_read")
+    names = [only] if only else [name for name in _CHECKS[page] if name not in skipped]
+
+    async def check() -> None:
+        reasons = {name: await _CHECKS[page][name](call) for name in names}
+        lines = "".join(
+            f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n"
+            for name, reason in reasons.items()
+        )
+        if any(reasons.values()):
+            call.exchange.respond(503, TEXT, lines.encode())
+        else:
+            call.exchange.respond(200, TEXT, f"{lines if 'verbose' in query else ''}ok\n".encode())
+
+    call.spawn(check)
+
+
+async def _serving(call: Call, request: Message) -> Message:
+    """Unlike etcd, a node without a quorum does not say that it serves."""
+    if request.service:
+        return pb.HealthResponse(status="SERVICE_UNKNOWN")
+    return pb.HealthResponse(status="NOT_SERVING" if await _read(call, stale=False) else "SERVING")
+
+
+async def grpc_check(call: Call, request: Message) -> Message:
+    if request.service:
+        raise Failure(Status(Grpc.NOT_FOUND, "unknown service"))
+    return await _serving(call, request)
+
+
+async def grpc_watch(call: Call, request: Message) -> None:
+    told = None
+    while True:
+        if (response := await _serving(call, request)) != told:
+            await call.send(told := response)
+        await trio.sleep(call.api.endpoints.election_timeout)

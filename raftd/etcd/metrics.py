@@ -1,0 +1,62 @@
+"""/metrics: `page` has those of etcd's series that mean the same in raftd, for existing alerts.
+
+It asks no other node and reads no file, so it also answers when the node is in trouble. raftd's own
+series are at the metrics port.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import accumulate
+
+from raftd.etcd.call import Call
+from raftd.etcd.messages import Message
+from raftd.http.exchange import Headers
+
+_TEXT: Headers = ((b"content-type", b"text/plain; version=0.0.4; charset=utf-8"),)
+_FSYNC = "etcd_disk_wal_fsync_duration_seconds"
+_LEAST_BOUND, _LARGEST_BOUND = 0.001, 8.192
+"""Of etcd's buckets. A sum over both kinds of server needs the same."""
+
+
+def page(call: Call, _: Message) -> None:
+    lines = [*_values(call), *_fsyncs(call)]
+    call.exchange.respond(200, _TEXT, "".join(f"{line}\n" for line in lines).encode())
+
+
+def _head(name: str, kind: str, meaning: str) -> tuple[str, str]:
+    return f"# HELP {name} {meaning}", f"# TYPE {name} {kind}"
+
+
+def _values(call: Call) -> Iterator[str]:
+    endpoints = call.api.endpoints
+    report = endpoints.report(caller=call.caller)
+    has_leader = endpoints.leader is not None and report.role != "removed"
+    size = report.disk_used_bytes
+    changes = "server_leader_changes_seen_total"
+    for series, value, meaning in (
+        ("server_has_leader", has_leader, "Whether this node hears a leader."),
+        ("server_is_leader", report.role == "leader", "Whether this node leads."),
+        ("server_is_learner", report.role == "learner", "Whether this node is a learner."),
+        (changes, endpoints.leader_changes, "New leaders that this node has seen."),
+        ("server_proposals_committed_total", report.commit_index, "The last committed entry."),
+        ("server_proposals_applied_total", report.applied_index, "The last applied entry."),
+        (f'server_id{{server_id="{endpoints.id:x}"}}', 1, "The member's ID."),
+        (f'server_version{{server_version="{call.port.version}"}}', 1, "What /version says."),
+        ("mvcc_db_total_size_in_bytes", size, "The node's disk use, as in Status."),
+        ("mvcc_db_total_size_in_use_in_bytes", size, "The same: Defragment frees nothing."),
+    ):
+        name = f"etcd_{series.partition('{')[0]}"
+        yield from _head(name, "counter" if series == changes else "gauge", meaning)
+        yield f"etcd_{series} {int(value)}"
+
+
+def _fsyncs(call: Call) -> Iterator[str]:
+    bounds, counts, seconds = call.api.endpoints.fsyncs
+    yield from _head(_FSYNC, "histogram", "Time to write and sync one batch of the log.")
+    for bound, count in zip(bounds, accumulate(counts), strict=False):
+        if _LEAST_BOUND <= bound <= _LARGEST_BOUND:
+            yield f'{_FSYNC}_bucket{{le="{bound}"}} {count}'
+    yield f'{_FSYNC}_bucket{{le="+Inf"}} {sum(counts)}'
+    yield f"{_FSYNC}_sum {seconds}"
+    yield f"{_FSYNC}_count {sum(counts)}"

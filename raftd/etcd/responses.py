@@ -1,0 +1,200 @@
+"""Results of the store as responses of the KV service: `reply` and `reply_txn`.
+
+A small response is one message of protobuf. A large one is encoded page by page, in turns with
+other calls, and each page of the result is freed meanwhile. So it is in memory only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from itertools import chain
+from typing import NamedTuple
+
+from raftd.etcd.call import Call
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.status import Failure
+from raftd.http.output import Pieces
+from raftd.state_machine.kv.commands import Assign, Remove, Select, Transaction
+from raftd.state_machine.kv.packing import PAGE_BYTES
+from raftd.state_machine.kv.queries import Found, Item, Transacted
+
+_FEW_ITEMS = 1000
+_ITEM_BYTES = 100
+_CALLS_OF_PAGE = 64
+"""To encode a page takes as long as so many quick calls."""
+
+
+class _Form(NamedTuple):
+    """How the result of an operation is sent: its `field` in a transaction, and its message."""
+
+    field: str
+    kind: Message
+    fill_items: Callable[[Message, Sequence[Item]], None]
+    fill_counts: Callable[[Message, Found], None]
+
+
+def reply(call: Call, operation: type, found: Found) -> None:
+    form = _FORMS[operation]
+    if _is_large(found):
+        call.spawn(partial(_reply_large, call, found, partial(_pieces, call, form, found)))
+    else:
+        _reply_small(call, found, _fill(form.kind(), form, found))
+
+
+def reply_txn(wanted: Transaction, call: Call, done: Transacted) -> None:
+    if _is_large(done):
+        call.spawn(partial(_reply_large, call, done, partial(_txn_pieces, call, wanted, done)))
+    else:
+        _reply_small(call, done, _fill_txn(pb.TxnResponse(), wanted, done))
+
+
+def items_of(result: Found | Transacted) -> Sequence[Item]:
+    """Without those that are packed."""
+    if isinstance(result, Found):
+        return result.items
+    return [item for each in result.results for item in items_of(each)]
+
+
+def _is_large(result: Found | Transacted) -> bool:
+    if isinstance(result, Found):
+        return result.rest is not None or len(result.items) > _FEW_ITEMS
+    return any(map(_is_large, result.results)) or len(items_of(result)) > _FEW_ITEMS
+
+
+def _branch(wanted: Transaction, done: Transacted) -> Iterator[tuple[object, Found | Transacted]]:
+    return zip(wanted.then if done.succeeded else wanted.otherwise, done.results, strict=True)
+
+
+# ---- small responses
+
+
+def _reply_small(call: Call, result: Found | Transacted, response: Message) -> None:
+    header = call.port.encoded_header(call.encode, result.revision)
+    call.reply_encoded(call.merge(header, call.encode(response)))
+
+
+def _fill(response: Message, form: _Form, found: Found) -> Message:
+    form.fill_items(response, found.items)
+    form.fill_counts(response, found)
+    return response
+
+
+def _fill_txn(response: Message, wanted: Transaction, done: Transacted) -> Message:
+    response.succeeded = done.succeeded
+    for operation, result in _branch(wanted, done):
+        each = response.responses.add()
+        if isinstance(result, Transacted):
+            assert isinstance(operation, Transaction)
+            _fill_txn(each.response_txn, operation, result).header.SetInParent()
+        else:
+            form = _FORMS[type(operation)]
+            _fill(getattr(each, form.field), form, result).header.revision = done.revision
+    return response
+
+
+# ---- large responses
+
+
+async def _reply_large(
+    call: Call, result: Found | Transacted, make: Callable[[Message], Awaitable[Pieces]]
+) -> None:
+    """Only one is made at a time: of several half ones, none might get enough memory."""
+    try:
+        async with call.port.encoding:
+            pieces = await make(pb.HeaderResponse(header=call.port.header(result.revision)).header)
+    finally:
+        call.exchange.unreserve()
+    call.reply_encoded(*pieces)
+
+
+async def _pieces(call: Call, form: _Form, found: Found, header: Message) -> Pieces:
+    pages: list[Pieces] = []
+    for items in _pages(found):
+        form.fill_items(page := form.kind(), items)
+        pages.append([call.encode(page)])
+        if not call.exchange.reserve(size := len(pages[-1][0])):
+            raise Failure(call.no_memory_for(call.exchange.unsent + size))
+        await call.turn(_CALLS_OF_PAGE)
+    form.fill_counts(head := form.kind(header=header), found)
+    return _after(call, head, pages)
+
+
+async def _txn_pieces(call: Call, wanted: Transaction, done: Transacted, header: Message) -> Pieces:
+    responses = []
+    for operation, result in _branch(wanted, done):
+        if isinstance(result, Transacted):
+            assert isinstance(operation, Transaction)
+            field, inner = "response_txn", await _txn_pieces(call, operation, result, pb.Header())
+        else:
+            form = _FORMS[type(operation)]
+            field = form.field
+            inner = await _pieces(call, form, result, pb.Header(revision=done.revision))
+        response = call.nest(pb.ResponseOp, field, inner)
+        responses.append(call.nest(pb.TxnResponse, "responses", response))
+    return _after(call, pb.TxnResponse(header=header, succeeded=done.succeeded), responses)
+
+
+def _after(call: Call, head: Message, parts: list[Pieces]) -> Pieces:
+    """One message with the fields of `head`, and the repeated field of `parts`."""
+    if not parts:
+        return [call.encode(head)]
+    first, *more = call.join(parts)
+    return [call.merge(call.encode(head), first), *more]
+
+
+def _pages(found: Found) -> Iterator[list[Item]]:
+    page: list[Item] = []
+    size = 0
+    for item in chain(found.items, found.rest.drain() if found.rest else ()):
+        page.append(item)
+        size += len(item.key) + len(item.value) + _ITEM_BYTES
+        if size >= PAGE_BYTES:
+            yield page
+            page, size = [], 0
+    if page:
+        yield page
+
+
+# ---- the fields of each response
+
+
+def fill_item(message: Message, item: Item) -> None:
+    message.key = item.key
+    message.create_revision = item.created
+    message.mod_revision = item.modified
+    message.version = item.version
+    message.value = item.value
+    if item.lease:
+        message.lease = item.lease
+
+
+def _fill_list(field: str, response: Message, items: Sequence[Item]) -> None:
+    add = getattr(response, field).add
+    for item in items:
+        fill_item(add(), item)
+
+
+def _fill_previous(response: Message, items: Sequence[Item]) -> None:
+    if items:
+        fill_item(response.prev_kv, items[0])
+
+
+def _count_range(response: Message, found: Found) -> None:
+    response.count, response.more = found.count, found.more
+
+
+def _count_deletion(response: Message, found: Found) -> None:
+    response.deleted = found.count
+
+
+_FORMS: dict[type, _Form] = {
+    Select: _Form("response_range", pb.RangeResponse, partial(_fill_list, "kvs"), _count_range),
+    Assign: _Form("response_put", pb.PutResponse, _fill_previous, lambda *_: None),
+    Remove: _Form(
+        "response_delete_range",
+        pb.DeleteRangeResponse,
+        partial(_fill_list, "prev_kvs"),
+        _count_deletion,
+    ),
+}

@@ -1,0 +1,44 @@
+"""`snapshot` serves `etcdctl snapshot save`, with a file from snapshot_file.py."""
+
+from __future__ import annotations
+
+import errno
+import os
+
+import trio
+
+from raftd.etcd import snapshot_file
+from raftd.etcd.call import Call
+from raftd.etcd.messages import Message, pb
+from raftd.etcd.status import Failure, Grpc, Status
+
+PATIENCE = 60.0
+"""Seconds for which a client may read nothing. The next one waits for it."""
+_PIECE_BYTES = 128 << 10
+_NOT_READ = Status(Grpc.UNAVAILABLE, f"raftd: the snapshot was not read for {PATIENCE:g} s")
+
+
+async def snapshot(call: Call, _: Message) -> None:
+    copy = call.api.exports.copy(snapshot_file.write, caller=call.caller, timeout=call.timeout)
+    try:
+        async with copy as (file, revision):
+            await _send(call, file, revision)
+    except OSError as error:
+        is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
+        code = Grpc.RESOURCE_EXHAUSTED if is_full else Grpc.UNAVAILABLE
+        text = f"raftd: no snapshot was made: {error.strerror}; ask another node"
+        raise Failure(Status(code, text)) from None
+
+
+async def _send(call: Call, file: int, revision: int) -> None:
+    size = os.fstat(file).st_size
+    for start in range(0, size, _PIECE_BYTES):
+        with trio.move_on_after(PATIENCE) as waiting:
+            await call.room()
+        if waiting.cancelled_caught:
+            raise Failure(_NOT_READ)
+        blob = await call.port.scheduler.in_thread(os.pread, file, _PIECE_BYTES, start)
+        header, left = call.port.header(revision), size - start - len(blob)
+        call.send_now(
+            call.encode(pb.SnapshotResponse(header=header, remaining_bytes=left, blob=blob))
+        )

@@ -1,0 +1,111 @@
+"""`Stream`: an exchange of HTTP/2. It hands its response to libnghttp2, which pulls the body."""
+
+from __future__ import annotations
+
+from ctypes import byref
+from typing import TYPE_CHECKING, Any
+
+from raftd.http import nghttp2
+from raftd.http.exchange import Exchange, Headers
+from raftd.http.output import Output, Pieces
+
+if TYPE_CHECKING:
+    from raftd.http.http2 import Http2
+
+_NO_OUTPUT = Output()
+"""Of all streams that have not begun a response. It stays empty."""
+
+
+class Stream(Exchange):
+    """`Http2.open` sets `session` and `id`."""
+
+    session: Http2
+    id: int
+    output = _NO_OUTPUT
+    brief = b""
+    """What is left to send of a brief response, which needs no `output`."""
+    trailers: Headers = ()
+    is_deferred = False
+    """The library has found `output` empty, and must be told of more."""
+    uncredited = 0
+    """Bytes that have arrived and were not given back to the stream's window."""
+    stalled_since: float | None = None
+
+    def consume(self, size: int) -> None:
+        super().consume(size)
+        if not (self.is_complete or self.is_gone) and self.uncredited:
+            self.session.owed[self] = None
+            self.connection.flush_soon()
+
+    def respond_briefly(self, headers: Headers, body: bytes, trailers: Headers) -> None:
+        if not self.is_gone:
+            self.has_begun = self.is_gone = True
+            self.brief, self.trailers = body, trailers
+            self._submit(200, headers, _PROVIDER)
+
+    def _respond(self, status: int, headers: Headers, body: Pieces, trailers: Headers) -> None:
+        if (body or trailers) and self.method != b"HEAD":
+            self._begin(status, headers)
+            for piece in body:
+                self.output.extend(piece)
+            self.trailers = trailers
+        else:
+            self._submit(status, headers, None)
+            self.session.answered(self)
+
+    def _begin(self, status: int, headers: Headers) -> None:
+        self.output = Output()
+        self._submit(status, headers, _PROVIDER)
+
+    def _submit(self, status: int, headers: Headers, provider: object) -> None:
+        fields, count = nghttp2.fields(headers, status)
+        nghttp2.submit_response(self.session.pointer, self.id, fields, count, provider)
+        self.connection.flush_soon()
+
+    def _send(self, pieces: Pieces) -> None:
+        assert self.output is not _NO_OUTPUT, "a response begins before it has a body"
+        for piece in pieces:
+            self.output.extend(piece)
+        if self.is_deferred:
+            self.is_deferred = False
+            nghttp2.resume_data(self.session.pointer, self.id)
+        self.connection.flush_soon()
+
+    def _end(self, trailers: Headers) -> None:
+        self.trailers = trailers
+        self._send([])
+
+    def close(self) -> None:
+        self.output, self.brief = _NO_OUTPUT, b""
+        super().close()
+
+
+def _read(
+    _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
+) -> int:
+    """The library's callback. It must not raise."""
+    stream = session.streams[stream_id]
+    if data := stream.brief:
+        data, stream.brief = data[:most], data[most:]
+        is_last = not stream.brief
+    else:
+        data = stream.output.take(most)
+        is_last = stream.is_gone and not stream.output
+        stream.sent(len(data))
+    if is_last:
+        if stream.trailers:
+            flags[0] = nghttp2.DATA_FLAG_EOF | nghttp2.DATA_FLAG_NO_END_STREAM
+            nghttp2.submit_trailer(session.pointer, stream_id, *nghttp2.fields(stream.trailers))
+        else:
+            flags[0] = nghttp2.DATA_FLAG_EOF
+        session.answered(stream)
+    elif not data:
+        stream.is_deferred = True
+        return nghttp2.ERR_DEFERRED
+    size = len(data)
+    nghttp2.memmove(buffer, data, size)
+    stream.stalled_since = None
+    return size
+
+
+_PROVIDER = byref(nghttp2.DataProvider(None, nghttp2.READ(_read)))

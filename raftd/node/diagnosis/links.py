@@ -1,0 +1,85 @@
+"""What to say and to type if a member cannot be reached: `link_down`, `remedy` and `too_large`.
+
+They name the cause that the caller's transport has seen, and guess none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from shlex import quote
+from typing import NamedTuple
+
+import msgspec
+
+from raftd.config import shared
+from raftd.findings import Finding, finding
+from raftd.node.admin.reports import MemberStatus, Vitals
+from raftd.transport import troubles
+from raftd.wire import address
+
+_ENTRY, _APPEND = "limits.entry_bytes", "limits.append_bytes"
+
+
+class Remedy(NamedTuple):
+    """`advice` ends the cause. `command` is for the host of the member `on`, or for any."""
+
+    advice: str
+    command: str
+    on: str | None
+
+
+def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
+    """For the `trouble` that `source` has with calls to `member`, if that has a known cause."""
+    if not trouble or (place := _on_network(member)) is None:
+        return None
+    host = quote(place.host)
+    if troubles.is_unresolved(trouble):
+        return Remedy(f"correct DNS or /etc/hosts on {source}", f"getent hosts {host}", source)
+    if ip := troubles.origin_in(trouble):
+        moved = quote(str(msgspec.structs.replace(place, host=ip)))
+        command = f"raftctl members set-address {member.name} {moved}"
+        return Remedy("if it has moved there, tell the cluster", command, None)
+    if troubles.loses_large(trouble):
+        return Remedy("compare the MTUs along the path", f"ping -c 3 -s 8000 {host}", source)
+    return None
+
+
+def link_down(source: str, member: MemberStatus, trouble: str, although: str) -> Finding:
+    """`trouble` is empty if `source` only knows that its calls get no answer."""
+    why = trouble.removeprefix(f"{member.address}: ") or "its calls get no answer"
+    if (known := remedy(source, member, trouble)) is not None:
+        cause = f"{source} cannot use its address {member.address}: {why}; {known.advice}"
+        return finding("link-down", member.name, cause, known.command, known.on)
+    cause = f"{source} cannot reach it at {member.address}, although {although}: {why}"
+    place = _on_network(member)
+    command = f"ping -c 3 {quote(place.host)}" if place else f"journalctl -e -u raftd@{source}"
+    return finding("link-down", member.name, cause, command, source)
+
+
+def too_large(vitals: Mapping[str, Vitals]) -> Iterator[Finding]:
+    """The members whose next entry is more than they accept, or than their leader sends."""
+    for leader, own in vitals.items():
+        for name, size in own.next_entry_bytes.items():
+            for limited in (name, leader):
+                if limited in vitals and size > (limit := _message_bytes(vitals[limited], size)):
+                    cause = (
+                        f"its next entry has {size} bytes, and is too large for {limited}, whose"
+                        f" messages have at most {limit}: raise {_ENTRY} there, and restart it"
+                    )
+                    command = f"editor /etc/raftd/{limited}.toml"
+                    yield finding("member-problem", name, cause, command, limited)
+
+
+def _message_bytes(vitals: Vitals, unknown: int) -> int:
+    entry, append = vitals.limits.get(_ENTRY, ""), vitals.limits.get(_APPEND, "")
+    if not (entry.isdecimal() and append.isdecimal()):
+        return unknown
+    return shared.message_bytes(int(entry), int(append))
+
+
+def _on_network(member: MemberStatus) -> address.Address | None:
+    try:
+        place = address.parse(member.address)
+    except address.AddressError:
+        return None
+    return None if place.path else place

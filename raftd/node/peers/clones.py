@@ -1,0 +1,149 @@
+"""`Clones`: a copy of a member's disk that starts at another address stops itself.
+
+To the members, a copy looks like a restart: they would admit it, and refuse the original from then
+on. They must not decide between the two, because two quorums could commit if they disagreed. So the
+copy finds out itself, from feature level 3 on:
+
+1. Before a starting node sends a member any other request, it sends a `CloneRequest`.
+2. The member passes it on to the address that it has for that node.
+3. If another start of the same data directory answers there, the starting node ends.
+
+None of this needs admission or causes it. If nothing answers at the address, as after a move, the
+node goes on. A member may just fail to reach the original, so a node that no member has reached yet
+also waits a moment for the answers of the others.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import msgspec
+import trio
+
+from raftd.node.core import Core
+from raftd.raft.messages import Message
+from raftd.state_machine import features, formats
+from raftd.transport.transport import Unreachable
+from raftd.wire.client_messages import ClientMessage, CloneRequest, CloneResponse, Start
+from raftd.wire.codec import Envelope
+
+log = logging.getLogger("raftd.transport")
+
+_RETRY_INTERVAL = 0.05
+
+Ask = Callable[[str, CloneRequest, float], Awaitable[Message | ClientMessage]]
+
+
+class IsClone(Exception):
+    """This node runs on a copy of the data directory of a node that runs."""
+
+
+class Clones:
+    """`ask` sends a request without admission, and fails with Unreachable."""
+
+    def __init__(self, core: Core, ask: Ask) -> None:
+        self._core = core
+        self._ask = ask
+        self._timeout = core.settings.raft.election_timeout[0]
+        identity = core.disk.identity
+        self._request = CloneRequest(identity.node_id, identity.incarnation)
+        self._must_ask = core.disk.document.format >= formats.at_level(features.RELEASE_0_3)
+        self._answered: set[str] = set()
+        """The members that have found no other start."""
+        self._asking: dict[str, trio.Event] = {}
+        self._is_reached = False
+        """Whether a member has found this very start at its address."""
+        self._has_waited = trio.Event()
+        self.on_found: Callable[[str, str], object] = lambda name, address: None
+        """Called with the member that was copied, and the address of the copy."""
+
+    # ---- on the node that starts
+
+    def may_call(self, peer: str) -> bool:
+        if not self._must_ask:
+            return True
+        if self._is_reached and peer not in self._core.disk.known_peers:
+            return True  # it may run an earlier release, and has to learn why it cannot join
+        return peer in self._answered and self._has_waited.is_set()
+
+    async def clear(self, peer: str) -> None:
+        """Ask the member, unless it has answered. Afterwards `may_call` tells the result."""
+        await self._ask_member(peer)
+        if peer in self._answered:
+            await self._has_waited.wait()
+
+    async def run(self) -> None:
+        """Ask all members at the start, without waiting for anything to send."""
+        if self._must_ask:
+            with trio.move_on_after(self._timeout / 2):
+                async with trio.open_nursery() as nursery:
+                    for peer in self._core.state.peers:
+                        nursery.start_soon(self._insist, peer)
+        self._has_waited.set()
+
+    async def _insist(self, peer: str) -> None:
+        await self._ask_member(peer)
+        while peer not in self._answered:
+            await trio.sleep(_RETRY_INTERVAL)
+            await self._ask_member(peer)
+
+    async def _ask_member(self, peer: str) -> None:
+        if peer in self._answered:
+            return
+        if peer not in self._asking:
+            self._asking[peer] = trio.Event()
+            self._core.scheduler.in_task(self._take_answer, peer)
+        await self._asking[peer].wait()
+
+    async def _take_answer(self, peer: str) -> None:
+        """Raises IsClone, which ends the node."""
+        with suppress(Unreachable):
+            answer = await self._ask(peer, self._request, 2 * self._timeout)
+            if isinstance(answer, CloneResponse):
+                if answer.start == "other":
+                    raise IsClone(self._explanation(peer))
+                self._answered.add(peer)
+                if answer.start == "same":
+                    self._is_reached = True
+                    self._has_waited.set()
+        self._asking.pop(peer).set()
+
+    def _explanation(self, peer: str) -> str:
+        state = self._core.state
+        address = state.configuration.addresses.get(state.name, "its address")
+        return (
+            f"{self._core.disk.path} is a copy: {peer} reaches another {state.name} with the same"
+            f" data at {address}. To make this host a member of its own, delete that directory and"
+            f" use `raftctl members add`; to move {state.name} here, stop the other one first"
+        )
+
+    # ---- on a member, and on whoever has the address
+
+    async def answer(self, envelope: Envelope, origin: str) -> CloneResponse:
+        """`origin` is the IP address of the sender, or empty."""
+        own, sender, request = self._core.disk.identity, envelope.sender, envelope.message
+        assert isinstance(request, CloneRequest)
+        if envelope.cluster_id != own.cluster_id:
+            return CloneResponse("none")
+        if request.is_passed_on:
+            return CloneResponse(self._compare(request))
+        passed_on = msgspec.structs.replace(request, is_passed_on=True)
+        try:
+            answer = await self._ask(sender, passed_on, self._timeout)
+        except Unreachable:
+            return CloneResponse("none")
+        if not isinstance(answer, CloneResponse):
+            return CloneResponse("none")
+        if answer.start == "other":
+            origin = origin or "an unknown address"
+            log.warning("a copy of %s has started at %s, and stops itself", sender, origin)
+            self.on_found(sender, origin)
+        return answer
+
+    def _compare(self, request: CloneRequest) -> Start:
+        own = self._core.disk.identity
+        if request.node_id != own.node_id:
+            return "none"
+        return "same" if request.incarnation == own.incarnation else "other"

@@ -1,0 +1,181 @@
+"""Sends a follower's writes to the leader, and again until it has answered: `Batches.send`.
+
+Several batches can be under way. Each names the one before it, and the leader appends it only after
+that one. The leader answers with the results, or with a promise: then this node commits and applies
+the batch by itself, as soon as it has saved it.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+from functools import partial
+from itertools import count
+from typing import Protocol
+
+from raftd.errors import NoQuorum, OutcomeUnknown
+from raftd.node.applying.proposal import Proposal
+from raftd.node.core import Core
+from raftd.node.peers.peers import Peers
+from raftd.node.requests.asking import ask
+from raftd.raft import overlap
+from raftd.scheduler.promise import Promise
+from raftd.wire.client_messages import ForwardRequest, ForwardResponse
+
+RETRY_INTERVAL = 0.05
+"""Seconds until a leader that has not accepted a batch is asked again."""
+LOOK_INTERVAL = 0.015
+"""Seconds. If a promised batch is not applied at the second look, this node wants its results."""
+MAX_PROMISED_BYTES = 64 << 10
+"""A larger batch may take longer than that to come back, and would then be sent twice."""
+SLOW_TIME = 1.0
+"""Seconds without promises after the results have come first: the others' disks are faster."""
+
+Batch = dict[bytes, Proposal]
+"""Writes by the id of their command, in their order."""
+
+
+class Owner(Protocol):
+    """Keeps the writes that may be in the log, and learns what became of a batch of them."""
+
+    def waits_for(self, writes: Batch) -> bool: ...
+
+    def done(self, writes: Batch, results: Sequence[bytes]) -> None: ...
+
+    def failed(self, writes: Batch, error: Exception) -> None:
+        """They are certainly not in the log, and never will be."""
+
+    def take_back(self, writes: Batch) -> None:
+        """They are certainly not in the log, and may be sent again as another batch."""
+
+
+class _Promise(enum.Enum):
+    """What has become of a batch's promise."""
+
+    NONE = enum.auto()
+    NEW = enum.auto()
+    OLD = enum.auto()
+    """It was there at the last look already."""
+    GIVEN_UP = enum.auto()
+
+
+class _Sent:
+    """A batch on its way to the leader of `term`."""
+
+    __slots__ = ("is_refused", "is_uncertain", "leader", "number", "promise", "term", "writes")
+
+    def __init__(self, leader: str, term: int, number: int, writes: Batch) -> None:
+        self.leader = leader
+        self.term = term
+        self.number = number
+        self.writes = writes
+        self.promise = _Promise.NONE
+        self.is_refused = False
+        """It is certainly not in the log, and no request for it is under way."""
+        self.is_uncertain = False
+        """A request may have had an effect. So the refusal of a later one proves nothing."""
+
+
+class Batches:
+    """The batches that are under way, oldest first."""
+
+    def __init__(self, core: Core, peers: Peers, owner: Owner) -> None:
+        self._raft = core.raft
+        self._state = core.state
+        self._scheduler = core.scheduler
+        self._health = core.health
+        self._peers = peers
+        self._owner = owner
+        self._patience = core.settings.raft.election_timeout[1]
+        self._run = core.disk.identity.incarnation
+        self._numbers = count(1)
+        self._sent: list[_Sent] = []
+        self._sent_at = self._slow_until = -math.inf
+        self._will_look = False
+
+    def has_room(self, waiting: int) -> bool:
+        """Whether another batch may be sent now. `waiting` counts all writes of this node."""
+        sent = self._sent
+        while sent and not self._owner.waits_for(sent[0].writes):
+            del sent[0]
+        if not sent:
+            return True
+        age = self._scheduler.now - self._sent_at
+        return self._state.has_shortcuts and overlap.may_start(len(sent), waiting, age)
+
+    def send(self, leader: str, writes: Batch) -> None:
+        batch = _Sent(leader, self._state.current_term, next(self._numbers), writes)
+        self._sent.append(batch)
+        self._sent_at = now = self._scheduler.now
+        can_save = self._health.problem is None and now >= self._slow_until
+        is_small = sum([len(write.payload) for write in writes.values()]) <= MAX_PROMISED_BYTES
+        self._ask(batch, wants_promise=self._state.has_shortcuts and can_save and is_small)
+
+    def forget(self) -> None:
+        """The owner has taken all writes back."""
+        self._sent = []
+
+    def _matters(self, batch: _Sent) -> bool:
+        return batch in self._sent and self._owner.waits_for(batch.writes)
+
+    def _ask(self, batch: _Sent, *, wants_promise: bool = False) -> None:
+        if not self._matters(batch) or self._state.current_term != batch.term:
+            return
+        batch.is_refused = False
+        commands = tuple([write.payload for write in batch.writes.values()])
+        request = ForwardRequest(
+            batch.term, self._run, batch.number, commands, self._predecessor(batch), wants_promise
+        )
+        answer = ask(self._peers, batch.leader, request, ForwardResponse, self._patience, bulk=True)
+        answer.when_done(partial(self._answered, batch))
+
+    def _predecessor(self, batch: _Sent) -> int:
+        """It is named anew each time: one that was given up must not block all later ones."""
+        earlier = self._sent[: self._sent.index(batch)]
+        return max((each.number for each in earlier if self._matters(each)), default=0)
+
+    def _answered(self, batch: _Sent, answer: Promise[ForwardResponse]) -> None:
+        """If it is not certain what the leader has done, ask again: it appends a batch once."""
+        if not self._matters(batch):
+            return
+        error = answer.error
+        if error is None:
+            self._accepted(batch, answer.result())
+            return
+        batch.is_uncertain |= isinstance(error, OutcomeUnknown)
+        if not batch.is_uncertain and not isinstance(error, NoQuorum):
+            self._owner.failed(batch.writes, error)
+            return
+        batch.is_refused = not batch.is_uncertain
+        # Only from the end: a later batch that is in the log would change the order.
+        while self._sent and self._sent[-1].is_refused:
+            self._owner.take_back(self._sent.pop().writes)
+        self._scheduler.at(self._scheduler.now + RETRY_INTERVAL, partial(self._ask, batch))
+
+    def _accepted(self, batch: _Sent, response: ForwardResponse) -> None:
+        if response.promise:
+            batch.promise, batch.is_uncertain = _Promise.NEW, True
+            self._raft.promised(batch.term, response.promise)
+            self._look_later()
+            return
+        if batch.promise is _Promise.GIVEN_UP:
+            self._slow_until = self._scheduler.now + SLOW_TIME
+        self._owner.done(batch.writes, response.results)
+
+    def _look_later(self) -> None:
+        """One timer serves all batches: one for each would cost a wake-up for each."""
+        if not self._will_look:
+            self._will_look = True
+            self._scheduler.at(self._scheduler.now + LOOK_INTERVAL, self._look)
+
+    def _look(self) -> None:
+        """This node's disk may be slow, or the entries may not reach it."""
+        self._will_look = False
+        for batch in [*filter(self._matters, self._sent)]:
+            if batch.promise is _Promise.NEW:
+                batch.promise = _Promise.OLD
+                self._look_later()
+            elif batch.promise is _Promise.OLD:
+                batch.promise = _Promise.GIVEN_UP
+                self._ask(batch)

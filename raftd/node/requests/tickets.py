@@ -1,0 +1,53 @@
+"""Gives read indexes on the leader: `Tickets.handle`."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from raftd.node.core import Core
+from raftd.raft.raft import NotLeader
+from raftd.raft.read_index import Witness
+from raftd.raft.update import ReadReady
+from raftd.scheduler.promise import Promise
+from raftd.scheduler.scheduler import Timer
+from raftd.wire.client_messages import KeepAliveRequest, ReadIndexRequest, ReadIndexResponse
+
+_NO_INDEX = ReadIndexResponse(None)
+
+
+class Tickets:
+    """The questions that the algorithm has not answered yet. There is no index if this node no
+    longer leads, or if no majority confirms in time that it does."""
+
+    def __init__(self, core: Core) -> None:
+        self._raft = core.raft
+        self._scheduler = core.scheduler
+        self._open: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
+
+    def handle(self, request: ReadIndexRequest, sender: str = "") -> Promise[ReadIndexResponse]:
+        """For reads. A follower that has some must not wait for entries and commits."""
+        if sender:
+            self._raft.hurry(sender)
+        return self.ask(request, sender, needs_index=True)
+
+    def ask(
+        self, request: ReadIndexRequest | KeepAliveRequest, sender: str, *, needs_index: bool
+    ) -> Promise[ReadIndexResponse]:
+        witness = Witness(sender, request.term, request.saved_index)
+        try:
+            ticket = self._raft.read_index(witness, needs_index=needs_index)
+        except NotLeader:
+            return Promise.done(_NO_INDEX)
+        response: Promise[ReadIndexResponse] = Promise()
+        late = trio.current_time() + request.timeout_ms / 1000
+        timer = self._scheduler.at(late, partial(response.set, _NO_INDEX))
+        self._open[ticket] = (timer, response)
+        return response
+
+    def ready(self, read: ReadReady) -> None:
+        """Pass on the algorithm's answer to a ticket."""
+        timer, response = self._open.pop(read.ticket)
+        timer.cancel()
+        response.set(ReadIndexResponse(read.index))

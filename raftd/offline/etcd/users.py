@@ -1,0 +1,123 @@
+"""`Users`: etcd's users as clients of raftd, with no more rights than they had.
+
+Only prefixes can be kept. In raftd, who may write may also read, so a right to write is kept only
+where the user could read as well.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import click
+from google.protobuf.message import DecodeError
+
+from raftd.api import password_hash
+from raftd.api.access import PREFIX
+from raftd.api.client_list import Client, is_name
+from raftd.api.rights import covers, end_of
+from raftd.config import say
+from raftd.config.etcd import Etcd
+from raftd.etcd.messages import Message, pb
+from raftd.offline.clients import table_of
+from raftd.offline.etcd.bbolt import Malformed, Reader
+from raftd.state_machine.kv.describe import show
+from raftd.state_machine.kv.intervals import NO_END
+
+_READ, _WRITE, _READ_WRITE = range(3)
+_VERBS = {_READ: "read", _WRITE: "write", _READ_WRITE: "read and write"}
+
+
+class Users:
+    """There are none if authentication was off. Raises Malformed, OSError."""
+
+    def __init__(self, database: Reader) -> None:
+        self.clients: dict[str, Client] = {}
+        self.left_out: list[str] = []
+        self.were_checked = (b"authEnabled", b"\1") in database.pairs(b"auth")
+        if not self.were_checked:
+            return
+        try:
+            self._roles = {
+                name: pb.StoredRole.FromString(role).permissions
+                for name, role in database.pairs(b"authRoles")
+            }
+            for name, user in database.pairs(b"authUsers"):
+                self._add(name, pb.StoredUser.FromString(user))
+        except DecodeError:
+            raise Malformed("a user or role in it cannot be decoded") from None
+
+    def _add(self, stored_name: bytes, user: Message) -> None:
+        name = stored_name.decode(errors="surrogateescape")
+        password = "" if user.options.no_password else user.password.decode("latin-1")
+        if not is_name(name):
+            self.left_out.append(f"the user {show(stored_name)}: no client can have this name")
+        elif password and not password_hash.is_usable(password):
+            limit = password_hash.MAX_COST
+            self.left_out.append(f"the user {name}: its hash is no bcrypt of a cost up to {limit}")
+        elif b"root" in user.roles:
+            self.clients[name] = Client(all=True, password=password)
+        else:
+            permissions = [each for role in user.roles for each in self._roles.get(role, ())]
+            read, write = self._prefixes(name, permissions)
+            self.clients[name] = Client(read=read, write=write, password=password)
+
+    def _prefixes(
+        self, name: str, permissions: Iterable[Message]
+    ) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+        """Those that it may only read, and those that it may write."""
+        read, write = set[bytes](), set[bytes]()
+        for each in permissions:
+            prefix = _prefix_of(each)
+            if prefix is None or prefix.startswith(PREFIX):
+                why = "it is no prefix" if prefix is None else "it is under raftd/"
+                verb = _VERBS.get(each.kind, "use")
+                self.left_out.append(f"{name} may {verb} {_keys_of(each)}: {why}")
+                continue
+            if each.kind in {_READ, _READ_WRITE}:
+                read.add(prefix)
+            if each.kind in {_WRITE, _READ_WRITE}:
+                write.add(prefix)
+        readable = tuple(sorted(read))
+        for prefix in sorted(write):
+            if not covers(readable, prefix, end_of(prefix)):
+                write.remove(prefix)
+                self.left_out.append(f"{name} may write {show(prefix)}: it could then read it, too")
+        return tuple(sorted(read - write)), tuple(sorted(write))
+
+    def report(self, port: Etcd) -> None:
+        """`port` is that of the restored node."""
+        if self.clients:
+            click.echo("\n".join(["etcd's users are now these clients:", *table_of(self.clients)]))
+        for each in dict.fromkeys(self.left_out):
+            say.warning(f"not kept: {each}")
+        if self.were_checked:
+            for each in _advice(port):
+                say.warning(each)
+
+
+def _prefix_of(permission: Message) -> bytes | None:
+    key: bytes = permission.key
+    if key in {b"", b"\0"} and permission.range_end == NO_END:
+        return b""
+    return key if permission.range_end == end_of(key) else None
+
+
+def _keys_of(permission: Message) -> str:
+    key, end = show(permission.key), permission.range_end
+    if not end:
+        return f"the key {key}"
+    return f"the keys from {key} {'on' if end == NO_END else f'to {show(end)}'}"
+
+
+def _advice(port: Etcd) -> Iterator[str]:
+    plaintext = ", ".join(str(url) for url in port.listen if not url.is_encrypted)
+    if not port.plaintext_needs_login and (plaintext or not port.listen):
+        yield (
+            f"etcd demanded a login, but at {plaintext or 'an http:// address'} everybody would"
+            " have all rights without one: set plaintext_needs_login = true in [etcd] on each host"
+        )
+    if not port.allow_no_certificate and (port.is_encrypted or not port.listen):
+        yield (
+            "clients that have only a password need allow_no_certificate = true in [etcd] to"
+            " connect at an https:// address"
+        )

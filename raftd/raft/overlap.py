@@ -1,0 +1,19 @@
+"""When a round starts although earlier ones are still under way: `may_start`.
+
+A round is a message for all the reads or writes that have gathered. With one round at a time, a
+second client waits for the first one's round trip. But each round costs CPU time, so many clients
+are served faster by a few large rounds, unless the network is slow.
+"""
+
+from __future__ import annotations
+
+MAX_ROUNDS = 4
+FEW = 16
+"""Up to this many waiting reads or writes, rounds always overlap."""
+LONG = 0.003
+"""Seconds. After a round of this age, the next one starts in any case."""
+
+
+def may_start(rounds: int, waiting: int, age: float) -> bool:
+    """`rounds` are under way, the newest for `age` seconds. `waiting` counts their calls, too."""
+    return rounds < MAX_ROUNDS and (waiting <= FEW or age >= LONG)

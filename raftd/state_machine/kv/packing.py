@@ -1,0 +1,86 @@
+"""Keeps a large answer in memory only once: `Packed` has its rows, in encoded pages.
+
+`encode` passes these beside the answer's bytes, and `decode` puts them back into it. So they are
+never copied, and who sends them on frees each page as it goes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from raftd.scheduler import heap
+
+PLAIN_BYTES = 8 << 20
+"""An answer with no more is not packed."""
+PAGE_BYTES = 128 << 10
+
+
+class Packed:
+    """A list of rows of one `kind`. The sizes that it is told need not be exact."""
+
+    def __init__(self, kind: Any) -> None:
+        self._decode = msgspec.msgpack.Decoder(list[kind]).decode
+        self._pages: deque[bytes] = deque()
+        self._newest: list[Any] = []
+        """Rows that do not fill a page yet."""
+        self._newest_bytes = 0
+        self._count = 0
+
+    def append(self, row: Any, size: int) -> None:
+        self._newest.append(row)
+        self._newest_bytes += size
+        self._count += 1
+        heap.moved(size)
+        if self._newest_bytes >= PAGE_BYTES:
+            self._pages.append(msgspec.msgpack.encode(self._newest))
+            self._newest, self._newest_bytes = [], 0
+
+    def prepend(self, rows: Sequence[Any]) -> None:
+        self._pages.appendleft(msgspec.msgpack.encode(rows))
+        self._count += len(rows)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Any]:
+        for page in self._pages:
+            yield from self._decode(page)
+        yield from self._newest
+
+    def drain(self) -> Iterator[Any]:
+        """The rows for the last time: each page is freed when it has been read."""
+        self._pages.append(msgspec.msgpack.encode(self._newest))
+        self._newest = []
+        while self._pages:
+            heap.moved(len(self._pages[0]))
+            yield from self._decode(self._pages.popleft())
+
+
+class _Answer(bytes):
+    """An encoded answer, which has a position in `packed` for each of its `Packed`."""
+
+    packed: list[Packed]
+
+
+def encode(answer: object) -> bytes:
+    packed: list[Packed] = []
+
+    def position(rows: Packed) -> int:
+        packed.append(rows)
+        return len(packed) - 1
+
+    encoded = msgspec.msgpack.encode(answer, enc_hook=position)
+    if packed:
+        encoded = _Answer(encoded)
+        encoded.packed = packed
+    return encoded
+
+
+def decode(decoder: msgspec.msgpack.Decoder[Any], data: bytes) -> Any:
+    if isinstance(data, _Answer):
+        return msgspec.msgpack.decode(data, type=decoder.type, dec_hook=lambda _, n: data.packed[n])
+    return decoder.decode(data)

@@ -1,0 +1,82 @@
+"""Why a peer cannot be reached: the sentences for causes that have a remedy of their own.
+
+Nodes tell each other such a sentence, and every release shows it as it is. `is_unresolved`,
+`loses_large` and `origin_in` recognize those that this module has made.
+"""
+
+from __future__ import annotations
+
+import re
+
+import trio
+
+ONE_PACKET = 1200
+"""A message up to this size passes every link: IPv6 demands an MTU of 1280."""
+_LOSSES = 2
+_REMEMBERED_S = 300.0
+"""More than the longest wait for one message of the default size."""
+
+_UNRESOLVED = "this host cannot resolve the name "
+_NO_NAME_SERVER = "the name server has not answered for "
+_LOSES_LARGE = "it answers small messages, but none of "
+_ORIGIN = "; its last call came from another address, "
+
+
+def unresolved(host: str, why: str | None = None) -> str:
+    """Without `why`, the lookup has not ended."""
+    return f"{_NO_NAME_SERVER}{host}" if why is None else f"{_UNRESOLVED}{host} ({why})"
+
+
+def is_unresolved(trouble: str) -> bool:
+    return _UNRESOLVED in trouble or _NO_NAME_SERVER in trouble
+
+
+def with_origin(trouble: str, ip: str) -> str:
+    return f"{trouble}{_ORIGIN}{ip}"
+
+
+def origin_in(trouble: str) -> str | None:
+    found = re.search(f"{_ORIGIN}([0-9a-f.:]+)$", trouble)
+    return found[1] if found else None
+
+
+def loses_large(trouble: str) -> bool:
+    return _LOSES_LARGE in trouble
+
+
+class Losses:
+    """Notices that a peer answers small requests and no large ones, as behind a wrong MTU.
+
+    That is so if, repeatedly, a large request was lost and a small one was answered afterwards.
+    An answer to a `bulk` request ends it, because entries arrive again.
+    """
+
+    def __init__(self) -> None:
+        self._size = 0
+        """Of the smallest large request that was lost since such a one was answered, or 0."""
+        self._count = 0
+        self._lost_at = 0.0
+        self._has_answered = True
+        """Since the last loss."""
+
+    def lost(self, size: int) -> None:
+        if size <= ONE_PACKET:
+            return
+        now = trio.current_time()
+        if now - self._lost_at > _REMEMBERED_S:
+            self._size = self._count = 0
+        self._size = min(size, self._size or size)
+        self._lost_at, self._has_answered = now, False
+
+    def answered(self, size: int, *, bulk: bool) -> None:
+        if bulk or size >= self._size:
+            self._size = self._count = 0
+        elif not self._has_answered:
+            self._count += 1
+        self._has_answered = True
+
+    @property
+    def trouble(self) -> str | None:
+        if self._count < _LOSSES or trio.current_time() - self._lost_at > _REMEMBERED_S:
+            return None
+        return f"{_LOSES_LARGE}{self._size} bytes or more"

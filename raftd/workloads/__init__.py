@@ -1,0 +1,13 @@
+"""What is stored under raftd/, and the rules that judge it, for both raftctl and the daemon.
+
+Nothing here does IO or reads a clock, and it needs only the standard library.
+
+    keys          the names of all keys
+    services      the queue of a unit's lock, who should have it, holds and moves
+    agents        what each agent says about its set
+    condition     whether a set serves, from both of these
+    preferences   which host comes first, and when a set returns to it
+    jobs          the runs of `raftctl once`
+    reboots       the turn to reboot
+    clocks        the time on which most members agree
+"""

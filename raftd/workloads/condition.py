@@ -1,0 +1,143 @@
+"""`judge` returns the `Condition` of a `Service`: whether there is evidence that its set serves."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from raftd.workloads import agents
+from raftd.workloads.agents import HOLDING, RUNNING, Change, Report
+from raftd.workloads.services import AILING, HELD, HELD_SILENT, PART, RUNS, UNFIT, WAITS, Candidate
+
+SLOW_MS = 20_000
+"""A set should not need longer to stop, to start, or to do both in a move."""
+DOWN_MS = 90_000
+"""systemd's default limit for a start or a stop."""
+
+
+class Condition(enum.Enum):
+    RUNS = enum.auto()
+    AILING = enum.auto()
+    CHANGING = enum.auto()
+    """It starts or stops, and has not needed long yet."""
+    SLOW = enum.auto()
+    """It has needed long, or it starts after an outage."""
+    OVERDUE = enum.auto()
+    """It has been starting or stopping for too long, or starts after it has failed everywhere."""
+    FAILED = enum.auto()
+    HELD = enum.auto()
+    HOST_GONE = enum.auto()
+    """Nobody hears from the host that has the lock."""
+    LEFT_OVER = enum.auto()
+    """The lock is that of an agent from before a reboot, until its lease runs out."""
+    PART = enum.auto()
+    """Another set has the lock, and the condition of that one counts."""
+    ABANDONED = enum.auto()
+
+
+class Service(NamedTuple):
+    """What the store has about an elected unit."""
+
+    candidates: Sequence[Candidate]
+    """After services.merge_hold. The first has the lock. There are none if no agent is left."""
+    reports: Mapping[int, Report]
+    """By the lease of the agent."""
+    changes: Sequence[Change] = ()
+    """The latest changes of its reports, newest first. Not needed while `says_it_runs`."""
+    failover_ms: int = 0
+    """When it last moved, unless an administrator has caused that."""
+    boot: str = ""
+    """The boot id of the holder's host, if its node has written one after the holder's report."""
+
+    def report(self, candidate: Candidate) -> Report:
+        return self.reports.get(candidate.lease, Report())
+
+    @property
+    def says_it_runs(self) -> bool:
+        """An agent of raftd 0.2 has only the queue to say that."""
+        if not self.candidates:
+            return False
+        holder = self.candidates[0]
+        return holder.state in {RUNS, AILING} and self.report(holder).phase in {"", RUNNING}
+
+    @property
+    def is_left_over(self) -> bool:
+        """The holder's host has rebooted, or has a newer agent in the queue."""
+        holder = self.candidates[0]
+        earlier = self.report(holder).boot
+        has_rebooted = bool(earlier and self.boot) and earlier != self.boot
+        return has_rebooted or any(each.node == holder.node for each in self.standbys)
+
+    @property
+    def is_held(self) -> bool:
+        return any(each.state.startswith(HELD) for each in self.candidates[:1])
+
+    @property
+    def standbys(self) -> list[Candidate]:
+        return [each for each in self.candidates[1:] if not each.state.startswith(PART)]
+
+    def is_faulty(self, standby: Candidate) -> bool:
+        is_expected = standby.state == UNFIT and self.report(standby).exclusive
+        return standby.has_failed and not is_expected
+
+    def follows_outage(self, now_ms: int) -> bool:
+        """There is no evidence that the set has served until a moment ago."""
+        found, holder = agents.last_run(self.changes), self.report(self.candidates[0])
+        if found is None or not holder.phase:
+            return False
+        last, end = found
+        is_other_set = bool(last.units and holder.units) and last.units != holder.units
+        if last.phase == HOLDING or last.settings or is_other_set:
+            return True  # it may have been stopped, or have lacked its address
+        has_vanished = not end.report.phase  # perhaps all hosts were off
+        return has_vanished or now_ms - end.time_ms > SLOW_MS
+
+    def changing_ms(self, now_ms: int) -> int:
+        """For how long it has been stopping or starting. `now_ms` is from clocks.agreed_ms."""
+        holder = self.candidates[0]
+        report, since_ms = self.report(holder), holder.since_ms
+        if report.is_busy:
+            since_ms = agents.busy_since(self.changes) or since_ms
+        elif self.changes and (holder.state != WAITS or report.phase in {RUNNING, HOLDING}):
+            since_ms = self.changes[0].time_ms  # the agent has written one key of the two so far
+        # A time in the future is from an earlier leader's wrong clock. It must not hide an outage.
+        return abs(now_ms - since_ms)
+
+
+def judge(
+    service: Service, now_ms: int, *, down: Collection[str] = (), gone: Collection[str] = ()
+) -> Condition:
+    """Nobody hears from the nodes in `down`. For those in `gone`, that has lasted longer than a
+    restart of raftd takes. `now_ms` is from clocks.agreed_ms."""
+    if not service.candidates:
+        return Condition.ABANDONED
+    holder = service.candidates[0]
+    if holder.node in gone or (holder.node in down and holder.state == HELD_SILENT):
+        return Condition.HOST_GONE
+    if service.is_held:
+        return Condition.HELD
+    return _without_a_hold(service, now_ms)
+
+
+def _without_a_hold(service: Service, now_ms: int) -> Condition:
+    holder = service.candidates[0]
+    if holder.state.startswith(PART):
+        return Condition.PART
+    if service.is_left_over:
+        return Condition.LEFT_OVER
+    if service.says_it_runs:
+        return Condition.RUNS if holder.state == RUNS else Condition.AILING
+    if holder.state in {WAITS, RUNS, AILING}:
+        return _while_changing(service, now_ms)
+    return Condition.FAILED
+
+
+def _while_changing(service: Service, now_ms: int) -> Condition:
+    changing_ms, standbys = service.changing_ms(now_ms), service.standbys
+    # If it fails everywhere, each new attempt must not end the finding for a moment.
+    fails_elsewhere = bool(standbys) and all(map(service.is_faulty, standbys))
+    if changing_ms > DOWN_MS or (fails_elsewhere and service.candidates[0].state == WAITS):
+        return Condition.OVERDUE
+    is_slow = changing_ms > SLOW_MS or service.follows_outage(now_ms)
+    return Condition.SLOW if is_slow else Condition.CHANGING

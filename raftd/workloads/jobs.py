@@ -1,0 +1,101 @@
+"""`read` returns the `Run` that a job's key has. `why_lost` and `is_overdue` judge it.
+
+The value of JOBS + name is a JSON object: first the claim of a run, then its end, which has a
+`result`. A run begins when the leader puts its claim into the log, by the leader's clock. The claim
+also has the time by the clocks of most members, which counts if the leader's was wrong.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+SUCCESS = "success"
+SILENCE_MS = 15_000
+"""As long as a session lasts. A restart of raftd takes less."""
+_DELAY_MS = 60_000
+"""A claim may need this long to reach the log."""
+
+
+class Run(NamedTuple):
+    """`result` is SUCCESS or says what went wrong. It is None until the end is recorded."""
+
+    id: str
+    node: str
+    every_ms: int
+    started_ms: int
+    revision: int
+    ended_ms: int | None = None
+    result: str | None = None
+    retry: int = 0
+    """How many runs of its period came before it."""
+    period_began_ms: int = 0
+    boot: str = ""
+    """The boot id of its host."""
+    process: str = ""
+    """The namespace and number of the raftctl that waits for its end, if one does."""
+    lost: str | None = None
+    """Why no end can be expected, if somebody has asked `why_lost`."""
+
+    @property
+    def has_failed(self) -> bool:
+        return self.lost is not None or self.result not in {None, SUCCESS}
+
+
+class Sighting(NamedTuple):
+    """What is known about the host of a run."""
+
+    is_member: bool = True
+    silent_ms: int = 0
+    boot: str = ""
+    """Its boot id at some moment after the run began."""
+    is_alive: bool | None = None
+    """Whether the run's process exists. Only its own host can know that."""
+
+
+def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
+    """The arguments are those of a change of the key. Raises ValueError if it has no run."""
+    try:
+        record = json.loads(value)
+        has_ended, every_ms = "result" in record, int(record["every_ms"])
+        started_ms = int(record["started_ms"] if has_ended else record.get("started_ms", time_ms))
+        if not has_ended and abs(started_ms - time_ms) <= _DELAY_MS:
+            started_ms = time_ms
+        return Run(
+            id=str(record["run"]),
+            node=node,
+            every_ms=every_ms,
+            started_ms=started_ms,
+            revision=revision,
+            ended_ms=time_ms if has_ended else None,
+            result=str(record["result"]) if has_ended else None,
+            retry=int(record.get("retry", 0)),
+            period_began_ms=int(record.get("period_began_ms", started_ms)),
+            boot=str(record.get("boot", "")),
+            process=str(record.get("process", "")),
+        )
+    except (LookupError, TypeError, OverflowError, RecursionError) as error:
+        raise ValueError("it is not a run") from error
+
+
+def why_lost(run: Run, host: Sighting) -> str | None:
+    """None if the run has ended, or may still run."""
+    if run.result is not None or host.is_alive:
+        return None
+    if not host.is_member:
+        return f"{run.node} is no longer a member"
+    if run.boot and host.boot and run.boot != host.boot:
+        return f"{run.node} has rebooted"
+    if host.is_alive is False:
+        return "its raftctl has ended"
+    return f"{run.node} does not answer" if host.silent_ms >= SILENCE_MS else None
+
+
+def is_overdue(run: Run, now_ms: int) -> bool:
+    """`now_ms` is from clocks.agreed_ms."""
+    return now_ms - run.started_ms >= 2 * run.every_ms
+
+
+def is_in_the_future(run: Run, now_ms: int, every_ms: int) -> bool:
+    """Then most clocks were wrong or are now, and nobody can tell whether the next run is due."""
+    return (run.period_began_ms - now_ms) * 10 > every_ms

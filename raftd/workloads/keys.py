@@ -1,0 +1,42 @@
+"""The names of the keys under raftd/. docs/keys.md has a table of their values.
+
+Earlier releases take every key under a prefix that they know for one of theirs. So a new kind of
+record needs a new prefix.
+"""
+
+# The name of a unit follows these.
+UNITS = "raftd/units/"
+"""The lock of a unit. Each place in its queue is a key below that name: see `place_of`."""
+AGENTS = "raftd/agents/"
+"""See `report_of`."""
+SERVICES = "raftd/services/"
+HOLDERS = "raftd/holders/"
+"""The value is the node that has last begun to start the set."""
+HOLDS = "raftd/holds/"
+MOVES = "raftd/moves/"
+"""The value is the node that should run the unit next. An administrator's wish has no lease. The
+request of a preferred host has that of its agent."""
+PREFERENCES = "raftd/preferences/"
+
+# The name of a node follows these.
+DRAINED = "raftd/drained/"
+"""If the key exists, the node should run no units."""
+BOOTS = "raftd/boots/"
+ETCD_MEMBERS = "raftd/etcd/members/"
+ETCD_PORTS = "raftd/etcd/ports/"
+
+JOBS = "raftd/jobs/"
+CLIENTS = "raftd/clients/"
+TOKENS = "raftd/etcd/tokens/"
+REBOOT = "raftd/reboot"
+
+
+def place_of(unit: str, lease: int) -> str:
+    """The key of an agent, or of a hold, in the queue for a unit's lock."""
+    return f"{UNITS}{unit}/{lease:x}"
+
+
+def report_of(unit: str, lease: int) -> str:
+    """The key of the agent that has this lease in the queue. Without the suffix, it would be a
+    claim for a lock, and a standby would count as a holder."""
+    return f"{AGENTS}{unit}/{lease:x}.json"

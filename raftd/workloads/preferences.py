@@ -1,0 +1,90 @@
+"""Which host comes first: `order` for a set that has not started, `should_return` for one that has.
+
+The lock is the same with and without them, so a mistake costs an interruption, never two holders.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from typing import NamedTuple, Protocol
+
+from raftd.workloads import services
+from raftd.workloads.services import AGENT_STOPPED, HELD, RUNS, WAITS, Candidate, Move
+
+
+class Preference(NamedTuple):
+    """The value of PREFERENCES + unit, as a JSON object. `nodes` has the best one first."""
+
+    nodes: tuple[str, ...] = ()
+    return_after_ms: int = 0
+    """How long a better host must be fit before a running set moves to it. 0 is never."""
+    suspended: bool = False
+    """An administrator has moved the set since, so it does not return."""
+
+    @property
+    def returns(self) -> bool:
+        return self.return_after_ms > 0 and not self.suspended
+
+
+class Stored(Protocol):
+    """A key as the store returns it."""
+
+    @property
+    def value(self) -> bytes: ...
+
+    @property
+    def modified(self) -> int: ...
+
+
+def encode(preference: Preference) -> str:
+    return json.dumps(preference._asdict())
+
+
+def decode(value: str | bytes) -> Preference:
+    """What is missing or makes no sense prefers nobody."""
+    found = Preference(**services.fields(Preference()._asdict(), value))
+    return found._replace(nodes=tuple(map(str, found.nodes)))
+
+
+def last_holder(holder: Stored | None, service: Stored | None) -> str | None:
+    """The node that has the newest data, unless the set has failed there or was sent away.
+
+    The arguments are the unit's keys under HOLDERS and SERVICES. The first is written before a
+    start. The second is written after a start and after a stop, also by agents of raftd 0.2."""
+    if holder is not None and (service is None or holder.modified > service.modified):
+        return holder.value.decode(errors="replace")
+    move = services.decode(Move(), service.value if service else "")
+    if move.node:
+        return move.node
+    return move.before if move.reason == AGENT_STOPPED else None
+
+
+def order(preference: Preference, last: str | None) -> tuple[str, ...]:
+    """The `order` for services.choose. `last` is the last holder."""
+    return preference.nodes or ((last,) if last else ())
+
+
+def should_return(
+    preference: Preference,
+    candidates: Sequence[Candidate],
+    drained: Collection[str],
+    lease: int,
+    *,
+    fit_ms: float,
+    is_rebooting: bool,
+) -> bool:
+    """Whether the standby with this lease should ask for the set, under MOVES.
+
+    For `fit_ms`, it has been waiting without a failure or a drain. `is_rebooting`: some host has
+    the turn to reboot."""
+    if not preference.returns or fit_ms < preference.return_after_ms or is_rebooting:
+        return False
+    if not candidates or candidates[0].state != RUNS:
+        return False
+    if any(each.state.startswith(HELD) for each in candidates):
+        return False
+    chosen = services.better(candidates, None, drained, preference.nodes)
+    if chosen is None or chosen.node not in preference.nodes:
+        return False
+    return chosen.lease == lease and chosen.state == WAITS

@@ -1,0 +1,9 @@
+"""`make test-chaos`: elected sets on three booted hosts, under a seeded sequence of actions.
+
+shapes       the sets, and how they are installed
+actions      what administrators and faults do to the hosts, and the repair of each
+observer     who has a part of each set, and when clients got an answer; it never asks raftd
+watchdog     a stand-in device that cuts a host's power
+properties   what must hold, given what was done
+lab          the hosts, with the observer and the properties at work
+"""

@@ -1,0 +1,31 @@
+"""`make test-fence`: fencing with an emulated watchdog, and under load. Not part of CI."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.package import debian
+
+APP = {
+    "/etc/systemd/system/srv-data.mount": "[Mount]\nWhat=tmpfs\nWhere=/srv/data\nType=tmpfs\n",
+    "/etc/systemd/system/app.service": (
+        "[Unit]\nRequiresMountsFor=/srv/data\n"
+        "[Service]\nExecStart=sh -c 'date +%%s.%%N >/run/started; exec sleep infinity'\n"
+    ),
+    "/etc/raftd/units/app.toml": "fence = true\n",
+}
+
+
+@pytest.fixture(scope="session")
+def installed():
+    if reason := debian.why_not() if os.environ.get("RAFTD_FENCE") else "use `make test-fence`":
+        pytest.skip(reason)
+    tree = debian.system("bookworm", "iproute2", "kmod", "procps", "busybox-static")
+    with debian.installed(tree, Path(os.environ[debian.PACKAGE])) as copy:
+        (copy / "etc/raftd/units").mkdir()
+        for path, text in APP.items():
+            (copy / path[1:]).write_text(text)
+        yield copy

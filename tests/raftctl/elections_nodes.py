@@ -1,0 +1,203 @@
+"""`Nodes`: the real cluster of elections.py. `Sockets` leads an agent's client library to the real
+handlers of its node, through memory."""
+
+from __future__ import annotations
+
+from collections import deque
+from contextlib import asynccontextmanager
+from functools import cache, partial
+
+import trio
+
+from raftd.api.access import Caller
+from raftd.api.api import Api
+from raftd.api.metrics.requests import no_results
+from raftd.client.blocking import BlockingNetwork
+from raftd.client.connection import Connection
+from raftd.errors import NoQuorum
+from raftd.node.core import NodeSettings
+from raftd.raft.state import Settings
+from raftd.scheduler.turns import Owner
+from raftd.varlink import idl, message, protocol
+from raftd.varlink.handlers import dispatch
+from raftd.varlink.handlers.call import Call, Later
+from raftd.varlink.handlers.kv import KV
+from raftd.varlink.handlers.leases import Leases
+from raftd.varlink.handlers.node import NodeCalls
+from raftd.workloads.keys import UNITS
+from tests.node.cluster import Cluster, Weather
+
+NODES = ("node1", "node2", "node3")
+ROOT = Caller.of(Owner(0, 1))
+ADMIN = {"caller": ROOT, "timeout": 1.0}
+
+
+class Near(Weather):
+    """Each wait for a time would cost two turns of the event loop."""
+
+    async def hop(self, source, target):
+        pass
+
+    async def work(self, what):
+        pass
+
+
+@cache
+def _interface(name):
+    return idl.parse(protocol.interface_text(name))
+
+
+class Nodes:
+    """node3 leads if it can. Heartbeats are rare, because they take most of the CPU time."""
+
+    def __init__(self, directory, election_s, clock, wake_up):
+        raft = Settings((election_s * 0.8, election_s), election_s * 0.35)
+        self._settings = NodeSettings(raft, 2 << 20, 1 << 30, 0)
+        self._directory = directory
+        self._clock = clock
+        self._cut = set()
+        self._apis = {}
+        self._methods = {}
+        self.wake_up = wake_up
+        self.outbox = deque()
+        """What other threads want done in the event loop."""
+
+    @asynccontextmanager
+    async def running(self):
+        async with trio.open_nursery() as nursery:
+            self.cluster = Cluster(
+                self._directory, nursery, [*NODES], self._settings, 64 << 10, Near()
+            )
+            self.cluster.priorities = {"node3": 2}
+            await self.cluster.start()
+            await self.cluster.leader(among=["node3"])
+            for name in NODES:
+                api = self._apis[name] = Api(self.cluster[name].node, reload=bool)
+                api.leases._keeper.boot_clock = self._clock
+            yield
+            nursery.cancel_scope.cancel()
+
+    def cut(self, name, *, is_cut):
+        self._cut = self._cut | {name} if is_cut else self._cut - {name}
+        self.cluster.network.heal()
+        for each in self._cut:
+            self.cluster.network.isolate(each, [*NODES])
+
+    def deliver(self):
+        while self.outbox:
+            self.outbox.popleft()()
+
+    def method(self, node, name):
+        if (node, name) not in self._methods:
+            api, (prefix, _, verb) = self._apis[node], name.rpartition(".")
+            part = {
+                protocol.NODE: NodeCalls(api),
+                protocol.KV: KV(api.store, api.watches),
+                protocol.LEASES: Leases(api.leases, api.locks),
+            }[prefix]
+            interface, handler = _interface(prefix), getattr(part, dispatch._snake_case(verb))
+            method = dispatch.Method(interface, interface.methods[verb], handler, no_results())
+            self._methods[node, name] = method
+        return self._methods[node, name]
+
+    # ---- for the administrator
+
+    @property
+    def _api(self):
+        def standing(name):
+            return name not in self._cut, self.cluster[name].node.applied_index, name
+
+        return self._apis[max(NODES, key=standing)]
+
+    async def claims(self, unit):
+        return await self._api.locks.list(f"{UNITS}{unit}".encode(), stale=True, **ADMIN)
+
+    async def get(self, key):
+        item = await self._api.store.get(key.encode(), stale=True, **ADMIN)
+        return item and item.value
+
+    async def put(self, key, value, lease):
+        if value is None:
+            await self._api.store.delete(key.encode(), **ADMIN)
+        else:
+            await self._api.store.put(key.encode(), value.encode(), lease, **ADMIN)
+
+    async def lease(self, verb, *arguments):
+        return await getattr(self._api.leases, verb)(*arguments, **ADMIN)
+
+
+class Sockets(BlockingNetwork):
+    """Those of one machine's agent."""
+
+    def __init__(self, machine):
+        self._machine = machine
+        self._streams = set()
+
+    async def connect(self, path, deadline):
+        return Connection(path, _Stream(self._machine, self._streams))
+
+    async def sleep(self, seconds):
+        self._machine.process.sleep(seconds)
+
+    def close(self):
+        for each in [*self._streams]:
+            each.close()
+
+
+class _Stream:
+    def __init__(self, machine, streams):
+        self._machine = machine
+        self._nodes = machine.world.nodes
+        self._streams = streams
+        self._replies = deque()
+        self._session = trio.CancelScope()
+        self.files = []
+        streams.add(self)
+
+    # ---- in the agent's thread
+
+    async def send(self, data, deadline):
+        scheduler = self._nodes.cluster[self._machine.name].node.core.scheduler
+        self._nodes.outbox.append(partial(scheduler.in_task, self._answer, data[:-1]))
+        return True
+
+    async def receive(self, deadline):
+        while not self._replies:
+            self._machine.process.sleep(deadline.left(), lambda: bool(self._replies))
+        return self._replies.popleft()
+
+    def receive_now(self):
+        return self._replies.popleft() if self._replies else None
+
+    async def aclose(self):
+        self.close()
+
+    def close(self):
+        self._streams.discard(self)
+        self._nodes.outbox.append(self._session.cancel)
+
+    # ---- in the event loop
+
+    async def _answer(self, data):
+        call = message.decode(data)
+        method = self._nodes.method(self._machine.name, call.method)
+        try:
+            if call.method.endswith(".Txn") and not self._machine.world.can_write:
+                raise NoQuorum("no quorum")  # noqa: TRY301
+            caller = Call(ROOT, self._send_part if call.more else None)
+            with self._session if call.more else trio.CancelScope():
+                answer = method.handler(caller, *method.arguments(call.parameters))
+                if method.needs_task:
+                    answer = await answer
+                if isinstance(answer, Later):
+                    answer = answer.reply(await answer.answer.promise)
+                self._send(message.encode({"parameters": answer}))
+        except Exception as error:
+            self._send(message.encode_error(method.failure(error)))
+
+    async def _send_part(self, reply, **_):
+        self._send(message.encode_part(reply))
+
+    def _send(self, data):
+        self._replies.append(data)
+        self._nodes.wake_up()

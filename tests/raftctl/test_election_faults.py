@@ -1,0 +1,188 @@
+"""The agent under seeded random faults, with and without a fence. ELECTION_SEEDS=100 runs more."""
+
+from __future__ import annotations
+
+import os
+import random
+from contextlib import suppress
+
+import pytest
+
+from raftctl.elect.states import TRANSITIONS, Event, State
+from raftctl.margins import Margins
+from raftd.errors import CallFailed
+from raftd.workloads import agents, preferences
+from raftd.workloads.keys import DRAINED, PREFERENCES, report_of
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import RUNS, Hold
+from tests.raftctl.elections import UNIT, make_world
+from tests.raftctl.test_election import NODES, wish
+from tests.raftctl.test_election_care import FAST, SLOW, USUAL, held, hold, resume, three
+
+__all__ = ["make_world", "three"]
+
+FENCED = Margins(30, fences=True)
+
+
+def seeds(usual, quick=0):
+    more = range(quick, int(os.environ.get("ELECTION_SEEDS", usual)))
+    return [*range(quick), *(pytest.param(each, marks=pytest.mark.long) for each in more)]
+
+
+def reachable(state, *, without=()):
+    seen, found = set(), {state}
+    while found:
+        rows = [TRANSITIONS.get(each, {}) for each in found]
+        found = {row[event] for row in rows for event in row if event not in without} - seen
+        seen |= found
+    return seen
+
+
+def test_every_state_can_be_reached_and_can_end():
+    assert reachable(State.NEW) == set(State) - {State.NEW}
+    assert all(State.ENDED in reachable(each) for each in TRANSITIONS)
+
+
+def test_a_start_needs_the_locks_and_the_next_wait_needs_a_stop_or_a_hold():
+    for needed in (Event.JOINED, Event.GRANTED, Event.CLEARED):
+        assert State.STARTING not in reachable(State.NEW, without={needed})
+    after_start = reachable(State.STARTING, without={Event.STOPPED, Event.HOLD_SAVED})
+    assert after_start == {State.RUNNING, State.RESTARTING, State.STOPPING}
+
+
+@pytest.mark.parametrize("seed", seeds(6, quick=1))
+def test_two_hosts_never_run_the_unit_whatever_happens(three, seed):
+    chance = random.Random(seed)
+    margins = (USUAL, SLOW, FAST)[seed % 3]
+    world, scale = three(margins), min(1, margins.ttl_s / 10)
+    for _ in range(150 if seed else 30):
+        world.run(chance.choice((0.02, 0.05, 0.5, 3, 12, 40)) * chance.random() * scale)
+        machine = world[chance.choice(NODES)]
+        _disturb(chance, _usual_faults(world, machine, chance) + _stalls(machine, chance))
+    _recovers(world)
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_fence_keeps_its_promise_however_slow_the_agent_and_the_keeper_are(three, seed):
+    """Processes that cannot be killed stay, and each step of the two may take up to 40 s."""
+    chance = random.Random(seed)
+    world = three(FENCED)
+    for machine in world.machines.values():
+        machine.disk_hangs = True
+        machine.delay = lambda: chance.choices((0, 0.3, 4.5, 40), (1000, 40, 4, 0.3))[0]
+    for _ in range(120):
+        world.run(chance.choice((0.05, 0.5, 3, 12, 45)) * chance.random())
+        machine = world[chance.choice([*NODES, *world.running() * 2])]
+        faults = _usual_faults(world, machine, chance, holds=False) + _stalls(machine, chance)
+        _disturb(chance, faults + _keeper_faults(machine, chance) + [machine.elect] * 4)
+        for each in world.machines.values():
+            each.has_leftovers = each.has_processes
+            if chance.random() < 0.5:
+                each.watchdog.start()
+    assert any(each.watchdog.resets for each in world.machines.values())
+    for machine in world.machines.values():
+        machine.disk_hangs = machine.has_leftovers = machine.files.is_full = False
+        machine.delay = lambda: 0
+    world.run(45)
+    _recovers(world)
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_host_that_stops_in_time_is_never_reset(three, seed):
+    chance = random.Random(seed)
+    world = three(FENCED)
+    for _ in range(100):
+        world.run(chance.choice((0.05, 0.5, 3, 12, 45)) * chance.random())
+        machine = world[chance.choice(NODES)]
+        faults = _usual_faults(world, machine, chance) + _keeper_faults(machine, chance)
+        _disturb(chance, [*faults, machine.stop_elect, machine.elect, machine.elect])
+        machine.watchdog.start()
+    _recovers(world)
+    assert [each.watchdog.resets for each in world.machines.values()] == [0, 0, 0]
+
+
+def _recovers(world):
+    """When the faults end, one host runs the unit, says so, and keeps it."""
+    for machine in world.machines.values():
+        machine.heal()
+        machine.can_fork = machine.has_program = True
+        machine.files.is_full = False
+        machine.stop_s = 0.1
+        machine.hang(False)
+        if machine.state == "deactivating":
+            machine.end("success")
+    world.run(10)
+    for machine in world.machines.values():
+        if machine.settings.margins.fences:
+            machine.watchdog.start()
+        machine.elect()
+    world.drain()
+    if held(world).step:
+        resume(world)
+    for _ in range(13):
+        world.run(10)
+        if [*world.states().values()].count(RUNS) == 1 and len(world.queue()) == len(NODES):
+            break
+    world.run(5)
+    assert ([*world.states().values()].count(RUNS), held(world)) == (1, Hold())
+    assert world.running() == [world.queue()[0].node]
+    starts = sum(machine.starts for machine in world.machines.values())
+    world.run(min(65, 2 * world["node1"].settings.margins.ttl_s))
+    assert sum(machine.starts for machine in world.machines.values()) == starts
+    phases = [agents.decode(world.get(report_of(UNIT, each.lease))).phase for each in world.queue()]
+    assert phases == [agents.RUNNING, agents.WAITING, agents.WAITING]
+
+
+def _disturb(chance, faults):
+    with suppress(CallFailed):  # the administrator has no quorum
+        chance.choice(faults)()
+
+
+def _usual_faults(world, machine, chance, *, holds=True):
+    def toggle_hold():
+        if held(world).step:
+            resume(world)
+        else:
+            hold(world, next(iter(world.running()), machine.name))
+
+    def reboot():
+        machine.power_off()
+        machine.elect()
+
+    def prefer():
+        nodes = tuple(chance.sample(NODES, chance.randrange(3)))
+        world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes)))
+
+    drain = f"{DRAINED}{machine.name}"
+    return [
+        *[machine.cut, machine.kill_elect] * 2,
+        *[toggle_hold] * 2 * holds,
+        *[each.heal for each in world.machines.values()] * 2,
+        reboot,
+        prefer,
+        lambda: machine.end("signal"),
+        lambda: wish(world, machine.name),
+        lambda: world.put(drain, "" if world.get(drain) is None else None),
+        lambda: setattr(machine, "stop_s", chance.choice((0.1, 2, 30, 1000))),
+        lambda: setattr(machine, "has_leftovers", machine.has_processes),
+        lambda: setattr(machine, "has_program", chance.random() < 0.7),
+    ]
+
+
+def _stalls(machine, chance):
+    """The agent cannot learn that the unit has stopped."""
+    return [
+        lambda: machine.hang(chance.random() < 0.3),
+        lambda: setattr(machine, "can_fork", chance.random() < 0.7),
+    ]
+
+
+def _keeper_faults(machine, chance):
+    def stop_keeper():
+        machine.watchdog.must_end = True
+
+    return [
+        machine.watchdog.kill,
+        stop_keeper,
+        lambda: setattr(machine.files, "is_full", chance.random() < 0.3),
+    ]

@@ -1,0 +1,129 @@
+"""A finding names the cause that a node has seen, and the next command has all that is known."""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+
+from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.loopback import needs_namespaces, own_loopback
+from tests.system.node import REPOSITORY, Node
+from tests.system.waiting import wait_until
+from tests.upgrade import site
+from tests.upgrade.releases import CURRENT, run
+
+pytestmark = [pytest.mark.system, pytest.mark.long]
+
+
+def raftctl(node, words):
+    return run(CURRENT, node, "raftctl", "--timeout", "60", *words.split())
+
+
+def until_found(node, words):
+    """The finding whose cause has these words."""
+
+    def look():
+        findings = (node.status() or {}).get("findings", [])
+        assert "firewall" not in str(findings)
+        return next((each for each in findings if words in each["cause"]), None)
+
+    return wait_until(look, f"{node.name} says {words!r}")
+
+
+def until_links_work(node):
+    def look():
+        codes = {each["code"] for each in node.wait_until_up()["findings"]}
+        return not codes & {"link-down", "member-down", "member-problem"}
+
+    wait_until(look, "the finding is gone")
+
+
+@pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
+def test_a_member_that_calls_from_another_address(scheme):
+    with Cluster(3, **CALM) as cluster:
+        if scheme == "tcp":
+            cluster.start()
+        else:
+            site.form(CURRENT, cluster)
+        first, _, moved = cluster
+        raftctl(first, "leader transfer node1")
+        real = moved.settings["members"]["node3"]
+        raftctl(first, f"members set-address node3 {real.replace('.1:', '.9:')}")
+        finding = until_found(first, "another address, 127.0.0.1")
+        assert finding["command"] == f"raftctl members set-address node3 {real}"
+        raftctl(first, finding["command"].removeprefix("raftctl "))
+        until_links_work(first)
+
+
+@needs_namespaces
+def test_a_name_that_does_not_resolve():
+    with own_loopback() as wrapper, Cluster(3, **CALM) as cluster:
+        for node in cluster:
+            node.wrapper = wrapper  # no name server can be reached from there
+        first, second, _ = cluster.start()
+        raftctl(first, "leader transfer node1")
+        raftctl(first, "members set-address node3 tcp://node3.invalid:7001")
+        for node in (first, second):
+            assert until_found(node, "resolve")["command"] == "getent hosts node3.invalid"
+
+
+@needs_namespaces
+@pytest.mark.skipif(not shutil.which("nft"), reason="needs nft")
+def test_a_link_that_loses_large_messages():
+    with own_loopback() as wrapper, Cluster(3, **CALM) as cluster:
+        for node in cluster:
+            node.wrapper = wrapper
+        first, second, third = cluster.start()
+        raftctl(first, "leader transfer node1")
+        port = third.settings["listen"].rpartition(":")[2]
+        rule = f"type filter hook input priority 0; tcp dport {port} meta length > 1400 drop;"
+        subprocess.run([*wrapper, "nft", f"table ip t {{ chain c {{ {rule} }}; }}"], check=True)
+        raftctl(first, f"kv put large {'x' * 3000}")
+        for node in (first, second):
+            finding = until_found(node, "answers small messages")
+            assert (finding["code"], finding["subject"]) == ("link-down", "node3")
+        subprocess.run([*wrapper, "nft", "delete table ip t"], check=True)
+        until_links_work(first)
+
+
+def test_a_message_that_is_too_large():
+    with Cluster(3, **CALM, limits={"entry_bytes": "8MiB"}) as cluster:
+        first, second, third = cluster
+        third.settings["limits"] = {}
+        cluster.start()
+        raftctl(first, "leader transfer node1")
+        (first.directory / "value").write_bytes(bytes(3 << 20))
+        raftctl(first, "kv put large --file value")
+        for node in (first, second):
+            finding = until_found(node, "too large for node3")
+            assert finding["command"] == "editor /etc/raftd/node3.toml"
+
+
+def test_a_new_host_gets_all_settings_that_must_be_equal():
+    limits = {"entry_bytes": 8 << 20, "append_bytes": 1 << 16, "history_bytes": 1 << 21}
+    with Cluster(3, limits={}, heartbeat_interval_ms=100) as cluster:
+        first, second, _ = cluster
+        first.settings |= CALM | {"limits": limits}
+        second.settings["limits"] = {"history_days": 1}
+        site.form(CURRENT, cluster)
+        assert second.settings["limits"] == limits | {"history_days": 30}
+        assert "limits-mixed" not in str(first.wait_until_up()["findings"])
+
+
+def test_a_leader_with_a_wrong_clock_voids_no_token():
+    """It also takes its key for old, and a new key would not be the one that the token names."""
+    with Cluster(3, **CALM) as cluster:
+        site.form(CURRENT, cluster)
+        first = cluster["node1"]
+        added = raftctl(first, f"-o json members add --learner node4 127.0.0.1:{free_port()}")
+        first.stop()
+        later = "import time; real = time.time; time.time = lambda: real() + 400 * 86_400"
+        (first.directory / "sitecustomize.py").write_text(later)
+        first.environment["PYTHONPATH"] = f"{first.directory}:{REPOSITORY}"
+        cluster.start()
+        raftctl(first, "leader transfer node1")
+        until_found(first, "waits until node4 has joined")
+        late = Node(cluster.directory / "node4", {"name": "node4"})
+        site.set_up(CURRENT, late, "join", text=json.loads(added)["token"])
+        assert "join" in late.settings
