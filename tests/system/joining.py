@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from contextlib import contextmanager
 
 from click.testing import CliRunner
 
@@ -14,6 +15,20 @@ from raftd.node.keys.keyring import KeyStore
 from tests.system.cluster import free_port
 from tests.system.node import Node
 from tests.system.waiting import wait_until
+
+
+@contextmanager
+def renewal(nodes):
+    """The block begins a renewal of keys. At its end, wait until no node trusts an old key."""
+    stores = [KeyStore(node.data) for node in nodes]
+    old = {store.load().certificate for store in stores}
+    yield
+
+    def is_done(store):
+        roster = store.load().roster
+        return roster and not any(old & set(k.certificates) for k in roster.members.keys.values())
+
+    wait_until(lambda: all(map(is_done, stores)), "all have new keys")
 
 
 class Host(Node):

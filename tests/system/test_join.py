@@ -19,7 +19,7 @@ from raftd.setup.local_node import LocalNode
 from raftd.transport import guests
 from raftd.wire import joining
 from tests.certificates import make, needs_openssl
-from tests.system.joining import Site
+from tests.system.joining import Site, renewal
 from tests.system.waiting import wait_until
 
 pytestmark = needs_openssl
@@ -48,14 +48,8 @@ def _interrupt(*_, **__):
 
 
 def _renew(hosts, command):
-    old = {each.keyring.certificate for each in hosts}
-    hosts[1].ctl("members", command)
-
-    def is_done(host):
-        roster = host.keyring.roster
-        return roster and not any(old & set(k.certificates) for k in roster.members.keys.values())
-
-    wait_until(lambda: all(map(is_done, hosts)), "all have new keys")
+    with renewal(hosts):
+        hosts[1].ctl("members", command)
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ from random import Random
 
 from tests.etcd.clients import url_of
 from tests.system.cluster import free_port
+from tests.system.joining import renewal
 from tests.system.loopback import needs_namespaces, own_loopback
 from tests.system.node import Node
 from tests.system.waiting import wait_until
@@ -44,10 +45,20 @@ def lead_and_serve(cluster, leader):
     for node in cluster:
         site.check_client(cluster.directory, url_of(node))
         write(THIRD, node, Random(node.name), rounds=2)
+        wait_for_all_reports(node)
+
+
+def wait_for_all_reports(node):
+    """After a restart or a new key, a connection may still be missing."""
+
+    def has_all():
         with node.client() as client:
-            assert all(each["reachable"] for each in client.status(8000)["members"])
+            members = client.status(8000)["members"]
             records = client.call("Node.GetEvents", timeout_ms=8000)["records"]
-        assert not any(each.get("missing") for each in records)
+        is_missing = any(each.get("missing") for each in records)
+        return all(each["reachable"] for each in members) and not is_missing
+
+    wait_until(has_all, f"{node.name} gets the status and the events of all members")
 
 
 @needs_namespaces
@@ -64,7 +75,8 @@ def test_a_mixed_cluster_uses_nothing_new_and_can_go_back():
         lead_and_serve(cluster, first)
         raftctl(THIRD, third, "reseed")  # from a newer leader's snapshot
         add_and_remove_an_old_host(cluster)
-        raftctl(CURRENT, second, "members renew")  # it breaks connections for a moment
+        with renewal(cluster):
+            raftctl(CURRENT, second, "members renew")
         raftctl(CURRENT, second, "snapshot take")
         raftctl(CURRENT, first, "snapshot save backup")
         wait_until_equal(cluster, LEVELS[THIRD])
