@@ -15,7 +15,7 @@ from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import transport as calling_end
 from raftd.transport.contexts import Context
 from raftd.transport.transport import AddressInUse, CannotListen, Transport, Unreachable
-from tests.transport.wire import MAX_BYTES, caller, eventually, port_of, transport
+from tests.transport.wire import MAX_BYTES, caller, eventually, port_of, transport, until
 
 pytestmark = pytest.mark.system
 
@@ -67,7 +67,7 @@ async def test_the_largest_message_and_one_byte_more(caplog: pytest.LogCaptureFi
         wanted = MAX_BYTES + 1
         with pytest.raises(Unreachable, match="did not answer"):
             await client.call("a", b"x", 0.05)
-        assert "was not sent" in caplog.text
+        await until(lambda: "was not sent" in caplog.text)
         wanted = 1
         assert await client.call("a", b"x", 5) == b"\0"
 

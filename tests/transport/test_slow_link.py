@@ -21,7 +21,7 @@ async def brief(request: bytes) -> bytes:
 async def test_large_messages_arrive_over_a_slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """The call does not time out before its bytes have arrived, and the connection is kept."""
     monkeypatch.setattr(peer, "SILENCE", 0.03)
-    monkeypatch.setattr(peer, "PACE", LARGE // 2)
+    monkeypatch.setattr(peer, "PACE", LARGE // 8)
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
@@ -94,15 +94,16 @@ async def test_others_do_not_wait_behind_what_takes_long() -> None:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
         handled.clear()
-        between.rate = LARGE
+        between.frozen = lambda number: number == 1
         large = client.call("a", b"large".ljust(LARGE), 5, bulk=True)
         behind = client.call("a", b"behind it", 5, bulk=True)
         for _ in range(3):
             await eventually(lambda: client.call("a", b"beside", 0.05))
+        between.thaw()
         await large
         await behind
         assert handled[:3] == [b"beside"] * 3
-        assert {b"large     ", b"behind it"} < set(handled[3:])
+        assert {b"large     ", b"behind it"} <= set(handled[3:])
         await client.call("a", b"x", 5)
         client.remove_peer("a")
         assert not client._beside

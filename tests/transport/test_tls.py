@@ -18,7 +18,7 @@ from raftd.transport.transport import Transport, Unreachable
 from raftd.transport.trust import Certified
 from tests.certificates import make, needs_openssl, of, revoke
 from tests.transport.keys import nng_tls
-from tests.transport.wire import REQ_HELLO, eventually, frame, port_of, transport, trouble
+from tests.transport.wire import REQ_HELLO, eventually, frame, port_of, transport, trouble, until
 
 pytestmark = [pytest.mark.system, needs_openssl]
 
@@ -303,6 +303,7 @@ async def test_the_reason_for_a_failed_connection_is_logged_once(
                     await client.call("node3", b"x", 1)
                 why = str(caught.value)
                 await trio.sleep(0.01)
+        await until(lambda: "cannot connect" in caplog.text)
         await trio.sleep(0.3)
         said = [each.getMessage() for each in caplog.records if "cannot connect" in each.msg]
         assert said == [f"cannot connect to {why.replace(' is not connected', '')}"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from itertools import count
 
 import pytest
 import trio
@@ -86,7 +87,9 @@ async def test_no_request_is_handled_twice_however_connections_are_cut() -> None
         await eventually(lambda: client.call("a", b"first", 5))
 
         async def work(worker: int) -> None:
-            for number in range(60):
+            for number in count():
+                if number >= 60 and answered and between.accepted > 2:
+                    return
                 request = b"%d/%d" % (worker, number) + bytes(dice.randrange(2000))
                 try:
                     assert await client.call("a", request, dice.choice([0.001, 5, 5])) == request
@@ -107,9 +110,10 @@ async def test_no_request_is_handled_twice_however_connections_are_cut() -> None
 
         async with trio.open_nursery() as outer:
             outer.start_soon(disturb)
-            async with trio.open_nursery() as nursery:
-                for worker in range(6):
-                    nursery.start_soon(work, worker)
+            with trio.fail_after(120):
+                async with trio.open_nursery() as nursery:
+                    for worker in range(6):
+                        nursery.start_soon(work, worker)
             outer.cancel_scope.cancel()
         await eventually(lambda: client.call("a", b"last", 5))
     assert answered

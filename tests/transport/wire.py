@@ -65,11 +65,14 @@ async def transport(
                 senders.append(certified)
             return scheduler.in_task(handler, request, failures=(Exception,))
 
-        async with trio.open_nursery() as nursery:
-            await nursery.start(opened.serve, handle)
-            yield opened
-            nursery.cancel_scope.cancel()
-        await opened.aclose()
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(opened.serve, handle)
+                yield opened
+                nursery.cancel_scope.cancel()
+        finally:  # an open pynng context raises when it is collected, which fails a later test
+            with trio.CancelScope(shield=True):
+                await opened.aclose()
 
 
 @asynccontextmanager
