@@ -14,6 +14,7 @@ from raftd.etcd import status
 from tests.certificates import files, make
 from tests.etcd.clients import Json, url_of
 from tests.etcd.test_rights import DENIED, desk  # noqa: F401
+from tests.system.waiting import wait_until
 
 pytestmark = pytest.mark.system
 FORM = """\
@@ -100,9 +101,10 @@ def test_a_ca_that_ages(desk):  # noqa: F811
     due = issue("due", "bob", (-90, 3))
     Path("both.pem").write_text(due + issue("renewal", "bob"))
     desk.ctl("clients add bob due.pem --all")
-    assert 'a certificate of the client "bob" expires in 3 days' in warned()
+    warning = 'a certificate of the client "bob" expires in 3 days'
+    wait_until(lambda: warning in warned(), "it warns")
     desk.ctl("clients add bob both.pem --all")
-    assert not warned()
+    wait_until(lambda: not warned(), "the warning ends")
     trusted.write_text(trusted.read_text() + list_of("Other", (-1, 30)))
     desk.ctl("reload")
     assert 'the revocation list of "Other" belongs to no CA' in warned()
@@ -137,6 +139,7 @@ def test_passwords_beside_certificates(desk, monkeypatch):  # noqa: F811
     said = typed("\ufeff pä ß \r\n".encode(), "app --write /app/")
     assert (said, desk.said) == ("added app (password): write /app/\n", "")
     desk.ctl("clients add all --all")
+    desk.until("all", "served")
     desk.until("app", DENIED)
     bare = desk.enter_context(
         Json(url_of(desk.node), ssl.create_default_context(cafile="nodes.pem"))
