@@ -70,6 +70,7 @@ class Hosts(Mapping[str, Machine]):
             interface = _INTERFACE.format(ADDRESSES[node])
             machine.write("/etc/systemd/network/10-host0.network", interface)
             machine.run("systemctl", "enable", "--now", "systemd-networkd")
+            machine.until(f"grep -q ' {ADDRESSES[node]}$' /proc/net/fib_trie")
             return machine
 
         with ExitStack() as stack:

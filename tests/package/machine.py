@@ -258,7 +258,11 @@ class Machine:
         return self.properties(unit, name)[name]
 
     def journal(self, *arguments: str) -> str:
-        """The journal's last lines, for the message of a failure, or what `arguments` select."""
+        """The journal's last lines, for the message of a failure, or what `arguments` select.
+
+        All that was logged before the call is there. But `-u` can miss the last words of a process:
+        journald cannot find its unit once it has ended. `-t` does not miss them."""
+        self.run("timeout", str(DEADLINE_S), "journalctl", "--sync", check=False)
         command = ("journalctl", "--no-pager", *(arguments or ("--lines=60",)))
         return self.run(*command, check=False).stdout
 

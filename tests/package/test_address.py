@@ -108,7 +108,7 @@ def test_a_host_that_cannot_have_an_address_says_why_and_does_not_try_again(
     ):
         unit = f"raftd-address@{name}"
         assert host.run("systemctl", "start", unit, check=False).returncode != 0
-        assert reason in host.journal("-u", unit)
+        assert reason in host.journal("-t", "raftd-address")
         shown = host.properties(unit, "NRestarts", "ExecMainStatus", "ActiveState")
         assert shown == {"NRestarts": "0", "ExecMainStatus": str(status), "ActiveState": "failed"}
     host.run("/usr/lib/raftd/address", "remove", "192.0.2.1/24")

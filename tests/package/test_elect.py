@@ -6,6 +6,7 @@ from itertools import pairwise
 
 from tests.package.hosts import Hosts
 from tests.package.machine import Machine
+from tests.system.waiting import wait_until
 
 ELECT = "raftd-elect@app"
 APP = """
@@ -42,6 +43,11 @@ def moves_from(node: str, asked: Machine) -> str:
     return line.split()[1]
 
 
+def wait_for_work(host: Machine) -> None:
+    """Wait until this run of the unit has written a line, so that `turns` counts it."""
+    host.until('grep -q "^$(systemctl show app -P InvocationID) " /var/lib/app')
+
+
 def turns(hosts: Hosts) -> list[str]:
     """Who has run the unit, in this order. Never two at a time."""
     runs: dict[tuple[str, str], list[float]] = {}
@@ -58,9 +64,14 @@ def turns(hosts: Hosts) -> list[str]:
 def test_a_unit_runs_on_one_host_at_a_time(three_hosts: Hosts) -> None:
     enable(three_hosts)
     first, second, third = three_hosts.values()
+    wait_for_work(first)
     first.run("systemctl", "kill", "--signal=KILL", "app")
     assert moves_from("node1", third) == "node2"
+    wait_for_work(second)
+    # node1 rests after the failure, and must be a standby again before node2 is one.
+    first.until("""raftctl -o json units | grep '"node":"node1","state":"[^"]*","works":true'""")
     assert first.out("raftctl", "units", "move", "app", "node3") == "node3 runs app.service"
+    wait_for_work(third)
     assert first.out("raftctl", "drain", "node3").splitlines() == [
         "node3 is drained: it does not lead",
         "app.service runs on node1",
@@ -72,9 +83,11 @@ def test_a_unit_runs_on_one_host_at_a_time(three_hosts: Hosts) -> None:
     three_hosts.cut("node1")
     first.run("systemctl", "kill", "--signal=KILL", ELECT)
     assert moves_from("node1", third) == "node2"
+    wait_for_work(second)
     second.run("systemctl", "stop", ELECT)
     assert second.show("app", "ActiveState") == "inactive"
     assert moves_from("node2", third) == "node3", "a drained host is better than none"
+    wait_for_work(third)
     assert turns(three_hosts) == ["node1", "node2", "node3", "node1", "node2", "node3"]
 
 
@@ -110,7 +123,7 @@ def test_a_unit_goes_on_while_raftctl_is_killed_or_it_is_restarted_by_hand(host:
     host.run("systemctl", "restart", "app")
     host.run("systemctl", "kill", "--signal=KILL", ELECT)
     host.until(f"test $(systemctl show {ELECT} -P NRestarts) = 2 && {runs}")
-    assert host.out("raftctl", "-o", "json", "locks") == lock
+    wait_until(lambda: host.until("raftctl -o json locks") == lock, f"the lock is still {lock}")
 
 
 def test_raftd_elect_ends_after_its_unit_even_if_raftctl_is_killed_meanwhile(
@@ -118,14 +131,15 @@ def test_raftd_elect_ends_after_its_unit_even_if_raftctl_is_killed_meanwhile(
 ) -> None:
     install(host)
     host.run("mkdir", "/etc/systemd/system/app.service.d")
-    stubborn = "[Service]\nKillSignal=SIGWINCH\nTimeoutStopSec=3\n"
-    host.write("/etc/systemd/system/app.service.d/stubborn.conf", stubborn)
+    slow = "[Service]\nExecStop=sh -c 'until test -e /run/killed; do sleep 0.1; done; sleep 3'\n"
+    host.write("/etc/systemd/system/app.service.d/slow.conf", slow)
     host.run("systemctl", "daemon-reload")
     host.run("systemctl", "start", "raftd@node1", ELECT)
     host.until(f"systemctl show {ELECT} -P StatusText | grep '^runs here since'")
     host.run("systemctl", "stop", "--no-block", ELECT)
     host.until("systemctl show app -P ActiveState | grep deactivating")
     host.run("systemctl", "kill", "--kill-whom=main", "--signal=KILL", ELECT)
+    host.run("touch", "/run/killed")
     host.until(f"systemctl show {ELECT} -P ActiveState | grep -Ex 'inactive|failed'")
     assert host.show("app", "ActiveState") in {"inactive", "failed"}
     assert host.out("raftctl", "-o", "json", "locks") == ""

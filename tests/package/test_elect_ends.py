@@ -22,7 +22,8 @@ def test_a_reboot_stops_units_that_start_before_the_agent_and_keeps_their_order(
         "disk.service": f"{early}Before=srv-data.mount\n{SLEEPS}{note}",
     }
     elect(host, units)
-    host.sh("systemctl enable raftd@node1; systemctl reboot || true")
+    host.run("systemctl", "enable", "raftd@node1")
+    host.run("systemctl", "reboot", check=False)  # the shutdown may end it
     host.wait_for_reboot()
     assert host.sh("cat /root/stops") == "app mounted\ndisk"
     host.until("raftctl kv history raftd/services/app.service | grep 'its agent was stopped'")

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.package.hosts import Hosts
+from tests.system.waiting import wait_until
 
 
 def _certify(hosts: Hosts) -> None:
@@ -39,8 +40,13 @@ def test_three_hosts_form_a_cluster_which_survives_the_loss_of_one(
     hosts[first].until(
         f"journalctl -u raftd@{first} MESSAGE_ID=feb695d25cd04e9ba0388102a520a211 | grep -q quorum"
     )
-    alone = hosts[first].run("raftctl", "--timeout", "1", "kv", "put", "a", "b", check=False)
-    assert alone.returncode == 4, alone.stderr
+
+    def refuses() -> bool:
+        alone = hosts[first].run("raftctl", "--timeout", "1", "kv", "put", "a", "b", check=False)
+        assert alone.returncode in {4, 9}, alone.stderr  # 9 if the refusal comes late
+        return alone.returncode == 4
+
+    wait_until(refuses, f"{first} refuses a write")
     shown = hosts[first].properties(f"raftd@{first}", "ActiveState", "NRestarts")
     assert shown == {"ActiveState": "active", "NRestarts": "0"}, "to be cut off is no failure"
 
@@ -59,7 +65,7 @@ def test_a_host_keeps_its_disk_and_joins_again_after_a_power_cut_and_a_reboot(
     three_hosts[other].until("raftctl kv put without the-first")
     three_hosts.power_on(first)
     assert machine.until("raftctl kv get without") == "the-first"
-    machine.run("systemctl", "reboot")
+    machine.run("systemctl", "reboot", check=False)  # the shutdown may end it
     machine.wait_for_reboot()
     assert machine.until("raftctl kv get kept") == "1"
     assert machine.sh("ls /etc/raftd/*.toml") == f"/etc/raftd/{first}.toml"

@@ -22,11 +22,11 @@ AccuracySec=1ms
 """
 
 
-def install(machine: Machine) -> None:
+def install(machine: Machine, timeout_s: int = 30) -> None:
     machine.write("/etc/systemd/system/backup.service", SERVICE)
     machine.write("/etc/systemd/system/backup.timer", TIMER)
     machine.run("systemctl", "daemon-reload")
-    machine.run("raftctl", "--timeout=2", "once", "--install", "backup.service", "--every", "20h")
+    machine.sh(f"raftctl --timeout={timeout_s} once --install backup.service --every 20h")
 
 
 def result(machine: Machine) -> str:
@@ -48,6 +48,7 @@ def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> N
     assert {result(each) for each in three_hosts.values()} == {"exec-condition"}
 
     first, *others = three_hosts
+    install(three_hosts[first], timeout_s=2)
     for node in others:
         three_hosts.cut(node)
     three_hosts[first].until("! raftctl --timeout 1 kv put a b")
@@ -64,13 +65,13 @@ def test_a_service_fails_if_raftctl_cannot_be_asked(host: Machine) -> None:
     file = "/etc/systemd/system/backup.service.d/raftd-once.conf"
     host.sh(f"sed -i 's/ --every/ --evry/' {file}; systemctl daemon-reload")
     assert result(host) == "exit-code"
-    assert "There is no option '--evry'" in host.journal("-u", "backup")
+    assert "There is no option '--evry'" in host.journal("--output=cat")
     install(host)
     for path in ("/usr/bin/raftctl", "/usr/lib/raftd/raftctl"):
         host.run("mv", path, "/root/away")
         assert result(host) == "exit-code", f"there is no {path}"
-        assert host.journal("-u", "backup").count("the job runs") == 1
+        assert host.journal("--output=cat").count("the job runs") == 1
         host.run("mv", "/root/away", path)
     host.run("raftctl", "once", "--uninstall", "backup.service")
     result(host)
-    assert host.journal("-u", "backup").count("the job runs") == 2
+    assert host.journal("--output=cat").count("the job runs") == 2

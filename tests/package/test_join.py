@@ -45,7 +45,7 @@ def test_six_commands(mixed):
         assert host.sh("ls /etc/raftd") == f"{node}.toml"
         assert host.sh(f"stat -c '%U %a' /var/lib/raftd/{node}/keys") == "raftd 600"
 
-    one.sh("raftctl members renew")  # openssl runs in the sandbox
+    one.until("raftctl members renew")  # openssl runs in the sandbox
     for node, host in mixed.items():
         host.until(f"journalctl -u raftd@{node} | grep 'has a new key'")
     mixed.power_off("node1")

@@ -129,8 +129,8 @@ def test_elections_and_restarts_disturb_neither_the_command_nor_who_waits(
     before = work.wait_for("node1")
     term = term_of(hosts)
     for _ in range(elections):
-        hosts["node3"].run("raftctl", "leader", "transfer")
-    assert term_of(hosts) >= term + elections
+        hosts["node3"].until("raftctl leader transfer")  # refused if it takes over a second
+    wait_until(lambda: term_of(hosts) >= term + elections, "node3 knows the last term")
     for node, machine in hosts.items():
         machine.run("systemctl", "restart", f"raftd@{node}")
         machine.until("raftctl leader")
@@ -148,15 +148,16 @@ def test_a_frozen_raftctl_cannot_stop_its_command_but_the_store_refuses_its_toke
 ) -> None:
     work.start("node1", "node2")
     token = str(work.wait_for("node1").token)
-    put = ("raftctl", "kv", "put", "--held", work.name, token, "guarded")
+    put = ("raftctl", "--timeout=60", "kv", "put", "--held", work.name, token, "guarded")
     hosts["node1"].run(*put, "1")
     hosts["node1"].run("systemctl", "kill", "--kill-who=main", "--signal=STOP", "work")
     hosts.cut("node1")
     second = work.wait_for("node2")
     hosts.heal("node1")
+    hosts["node1"].until("raftctl kv get guarded")
     late = hosts["node1"].run(*put, "2", check=False)
     assert late.returncode == ExitCode.COMPARE_FAILED, late.stderr
-    assert hosts["node2"].out("raftctl", "kv", "get", "guarded") == "1"
+    assert hosts["node2"].until("raftctl kv get guarded") == "1"
     assert work.wait_for("node1").ended > second.began, "nobody could stop the first command"
     hosts["node1"].run("systemctl", "kill", "--kill-who=main", "--signal=CONT", "work")
     hosts["node1"].until("systemctl is-failed work")

@@ -3,6 +3,7 @@
 import sys
 
 from tests.metrics.reading import parse
+from tests.system.waiting import wait_until
 
 CONFIGURATION = '[members]\nnode1 = ""\n[metrics]\nlisten = "127.0.0.1:9723"\n'
 CLIENT = """
@@ -17,8 +18,18 @@ def test_port_commands_and_files(host):
     host.write("/etc/raftd/node1.toml", CONFIGURATION)
     host.run("systemctl", "start", "raftd@node1")
     host.sh("raftctl once --every 1h report -- true")
-    for text in (host.in_network(sys.executable, "-c", CLIENT), host.sh("raftctl metrics")):
-        found = parse(text)
+
+    def whole(read, *command):
+        """The node leaves out what it cannot find out within a second."""
+
+        def look():
+            found = parse(read(*command))
+            return {"job_period_seconds report", "data_bytes state"} <= found.keys() and found
+
+        return wait_until(look, "the metrics have the job and the size of the state")
+
+    from_port = whole(host.in_network, sys.executable, "-c", CLIENT)
+    for found in (from_port, whole(host.until, "raftctl metrics")):
         assert found["job_period_seconds report"] == 3600
         assert found["process_resident_memory_bytes"] > 0
         assert found["data_bytes state"] > 0

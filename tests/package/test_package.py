@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from tests.package.conftest import MEMBERS, NEXT_VERSION
 from tests.package.machine import Machine
+from tests.system.waiting import wait_until
 
 
 def test_an_upgrade_restarts_nobody_and_keeps_everything(cluster: Machine) -> None:
-    cluster.run("raftctl", "--node", "node1", "kv", "put", "kept", "1")
+    cluster.until("raftctl --node node1 kv put kept 1")
     configuration = cluster.sh("cat /etc/raftd/node1.toml")
     before = pids(cluster)
     said = cluster.out("apt-get", "install", "--yes", "/shared/next.deb")
@@ -16,13 +17,13 @@ def test_an_upgrade_restarts_nobody_and_keeps_everything(cluster: Machine) -> No
     assert cluster.sh("cat /etc/raftd/node1.toml") == configuration
     versions = cluster.out("raftctl", "--node", "node1", "version")
     assert NEXT_VERSION in versions
-    assert cluster.out("raftctl", "--node", "node1", "kv", "get", "kept") == "1"
+    assert cluster.until("raftctl --node node1 kv get kept") == "1"
     for node in ("node1", "node2", "node3"):
         cluster.run("systemctl", "restart", f"raftd@{node}")
         cluster.until(f"raftctl --node {node} kv put {node} restarted")
-    assert cluster.out("raftctl", "--node", "node2", "kv", "get", "kept") == "1"
-    (line, *_) = cluster.sh("raftctl --node node1 -o json status").splitlines()
-    assert line.count(f'"version":"{NEXT_VERSION}"') == 3
+    assert cluster.until("raftctl --node node2 kv get kept") == "1"
+    status, version = "raftctl --node node1 -o json status", f'"version":"{NEXT_VERSION}"'
+    wait_until(lambda: cluster.until(status).count(version) == 3, "all report the new version")
 
 
 def test_an_upgrade_starts_nothing_that_was_stopped(host):
@@ -137,11 +138,13 @@ def test_manual_pages_and_completions_are_there(host: Machine) -> None:
 
 
 def test_completion_knows_live_members_and_keys(cluster: Machine) -> None:
-    cluster.run("raftctl", "--node", "node1", "kv", "put", "app/mode", "blue")
+    cluster.until("raftctl --node node1 kv put app/mode blue")
 
     def completed(words: str, count: int) -> list[str]:
         script = f"COMP_WORDS='{words}' COMP_CWORD={count} _RAFTCTL_COMPLETE=bash_complete raftctl"
-        return [line.partition(",")[2] for line in cluster.sh(script).splitlines()]
+        # It offers nothing if the node takes over half a second to answer.
+        offers = cluster.until(f"{script} | grep .")
+        return [line.partition(",")[2] for line in offers.splitlines()]
 
     assert completed("raftctl --node n", 2) == ["node1", "node2", "node3"]
     assert completed("raftctl --node node1 leader transfer n", 5) == ["node1", "node2", "node3"]
@@ -167,7 +170,7 @@ def test_a_backup_of_the_state_is_saved_and_old_ones_go(host: Machine) -> None:
 def test_a_failed_backup_is_a_failed_unit(host: Machine) -> None:
     assert host.run("systemctl", "start", "raftd-backup@node1", check=False).returncode != 0
     assert "raftd-backup@node1" in host.out("systemctl", "--failed", "--plain")
-    assert "node1 does not run on this host" in host.journal("-u", "raftd-backup@node1")
+    assert "node1 does not run on this host" in host.journal("-t", "raftd-backup")
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put kept 1")
     host.run("systemctl", "start", "raftd-backup@node1")

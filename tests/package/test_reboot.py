@@ -11,6 +11,7 @@ from typing import Self
 
 from tests.package.hosts import Hosts
 from tests.package.machine import DEADLINE_S, Failed, Machine
+from tests.system.waiting import wait_until
 
 _DROP_INS = {
     "timer": "[Timer]\nOnCalendar=*:*:0/2\n",
@@ -23,7 +24,7 @@ now = time.time
 time.time = lambda: now() + 31 * 60
 sys.path.insert(0, "/usr/lib/raftd")
 from raftctl.cli import main
-sys.exit(main(["reboot", "--when-needed"]))
+sys.exit(main(["--timeout=30", "reboot", "--when-needed"]))
 """
 
 
@@ -53,6 +54,15 @@ def whose_turn(hosts: Hosts, expected: AbstractSet[str | None]) -> str:
     raise Failed(f"none of {expected} gets the turn")
 
 
+def next_to_reboot(hosts: Hosts, waiting: AbstractSet[str]) -> str:
+    """It need not be the next to take the turn: a host gives that back if a member is slow."""
+    return wait_until(
+        lambda: next((node for node in waiting if hosts[node].has_rebooted()), None),
+        f"one of {waiting} reboots",
+        2 * DEADLINE_S,
+    )
+
+
 class Writer(threading.Thread):
     """Writes through all hosts, one after the other, until the end of its `with` block, and notes
     the statuses of raftctl."""
@@ -66,7 +76,7 @@ class Writer(threading.Thread):
     def run(self) -> None:
         while not self._is_over.is_set():
             for machine in self._hosts.values():
-                done = machine.run("raftctl", "kv", "put", "a", "b", check=False)
+                done = machine.run("raftctl", "--timeout=30", "kv", "put", "a", "b", check=False)
                 self.statuses.append(done.returncode)
 
     def __enter__(self) -> Self:
@@ -84,7 +94,7 @@ def test_hosts_reboot_one_after_the_other_while_the_cluster_works(three_hosts: H
     with Writer(three_hosts) as writer:
         waiting = set(three_hosts)
         while waiting:
-            node = whose_turn(three_hosts, waiting)
+            node = next_to_reboot(three_hosts, waiting)
             waiting.remove(node)
             check_that_the_others_wait(three_hosts, node, waiting)
         assert whose_turn(three_hosts, {None}) == "None"

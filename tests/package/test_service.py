@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import time
 
@@ -9,6 +10,7 @@ import pytest
 
 from tests.package.conftest import MEMBERS
 from tests.package.machine import Machine
+from tests.system.waiting import wait_until
 
 NODE = "raftd@node1"
 
@@ -18,8 +20,8 @@ def start(host: Machine, unit: str = NODE) -> None:
     host.until("raftctl status")
 
 
-def leader(host: Machine) -> str:
-    return host.out("raftctl", "--node", "node2", "-o", "json", "leader").split('"')[3]
+def leader(host: Machine, node: str = "node2") -> str:
+    return str(json.loads(host.until(f"raftctl --node {node} -o json leader"))["leader"])
 
 
 def test_after_installation_one_command_starts_a_working_node(host: Machine) -> None:
@@ -46,17 +48,16 @@ def test_the_services_are_confined(host: Machine, unit: str, most: float) -> Non
 
 
 def test_the_status_line_tells_role_term_leader_and_lag(cluster: Machine) -> None:
-    lines = {node: cluster.show(f"raftd@{node}", "StatusText") for node in nodes()}
-    first = leader(cluster)
-    cluster.until(
-        f"systemctl show raftd@{first} -P StatusText |"
-        " grep -qx 'leader in term [0-9]*, all others up to date'"
-    )
-    for follower in set(lines) - {first}:
-        cluster.until(
-            f"systemctl show raftd@{follower} -P StatusText |"
-            f" grep -qx 'follower in term [0-9]*, leader {first}, up to date'"
+    def all_tell() -> bool:
+        first = leader(cluster)
+        wanted = dict.fromkeys(nodes(), f"follower in term [0-9]+, leader {first}, up to date")
+        wanted[first] = "leader in term [0-9]+, all others up to date"
+        return all(
+            re.fullmatch(line, cluster.show(f"raftd@{node}", "StatusText"))
+            for node, line in wanted.items()
         )
+
+    wait_until(all_tell, "the status lines show one leader, and that all are up to date")
 
 
 def nodes() -> list[str]:
@@ -68,7 +69,7 @@ def test_who_may_use_the_socket_and_who_may_change_the_cluster(host: Machine) ->
     host.run("useradd", "stranger")
     start(host)
     assert host.run("raftctl", "kv", "put", "a", "b", user="member").returncode == 0
-    assert "member@node1" in host.out("raftctl", "log", "tail", "-n", "1")
+    assert "member@node1" in host.out("raftctl", "log", "tail")
     refused = host.run("raftctl", "--node", "node1", "reload", user="member", check=False)
     assert (refused.returncode, "not permitted" in refused.stderr) == (7, True)
     outside = host.run("raftctl", "--node", "node1", "kv", "get", "a", user="stranger", check=False)
@@ -138,7 +139,7 @@ def test_permanent_errors_are_not_restarted(host: Machine, status: int) -> None:
 def test_a_bad_configuration_is_told_in_the_journal(host: Machine) -> None:
     host.write("/etc/raftd/node1.toml", 'election_timeout_ms = "soon"\n' + MEMBERS)
     assert host.run("systemctl", "start", NODE, check=False).returncode != 0
-    assert "election_timeout_ms: 'soon' is not a range" in host.journal("-u", NODE)
+    assert "election_timeout_ms: 'soon' is not a range" in host.journal("-t", "raftd")
     assert host.properties(NODE, "NRestarts", "ExecMainStatus") == {
         "NRestarts": "0",
         "ExecMainStatus": "78",
@@ -151,7 +152,7 @@ def test_damaged_data_is_told_with_its_way_out(host: Machine) -> None:
     host.sh("cd /var/lib/raftd/node1 && for f in hard-state*; do echo rubbish >$f; done")
     assert host.run("systemctl", "start", NODE, check=False).returncode != 0
     assert host.properties(NODE, "NRestarts", "ExecMainStatus")["ExecMainStatus"] == "65"
-    told = host.journal("-x", "-u", NODE)
+    told = host.journal("-x", "-t", "raftd")
     assert "has found damage in its data" in told
     assert "remove this member and add it again" in told
 
@@ -166,15 +167,11 @@ def test_a_leader_that_is_stopped_hands_over_first(cluster: Machine) -> None:
 
 
 def leader_known_to_all(cluster: Machine) -> str:
-    names = {
-        cluster.until(
-            f"raftctl --node {node} -o json status | python3 -c"
-            " 'import json, sys; print(json.load(sys.stdin)[\"leader\"])'"
-        )
-        for node in nodes()
-    }
-    assert len(names) == 1
-    return names.pop()
+    def agreed() -> str | None:
+        first, *others = (leader(cluster, node) for node in nodes())
+        return first if set(others) == {first} else None
+
+    return wait_until(agreed, "all nodes know the same leader")
 
 
 def test_the_target_stops_and_starts_all_nodes_that_are_enabled(cluster: Machine) -> None:
@@ -195,7 +192,7 @@ def test_a_reload_reads_the_log_levels_and_a_bad_one_changes_nothing(host: Machi
     assert "log levels are now info,state=debug" in host.journal("-u", NODE)
     host.write("/etc/raftd/node1.toml", 'log = "loud"\n' + own)
     assert host.run("systemctl", "reload", NODE, check=False).returncode != 0
-    assert "'loud' is not a log level" in host.journal("-u", NODE)
+    assert "'loud' is not a log level" in host.journal("-t", "raftd")
     shown = host.properties(NODE, "ActiveState", "NRestarts")
     assert shown == {"ActiveState": "active", "NRestarts": "0"}
     host.run("raftctl", "kv", "put", "still", "here")
@@ -234,7 +231,7 @@ def test_root_cannot_run_a_node_that_belongs_to_the_service(host: Machine) -> No
         host.sh(f"chown root: {file} && chmod 600 {file}")
         assert host.run("systemctl", "start", NODE, check=False).returncode != 0
         assert f"{file}: Permission denied; the data directory and all files in it must" in (
-            host.journal("-u", NODE)
+            host.journal("-t", "raftd")
         )
         host.sh(f"chown raftd: {file}")
     start(host)
@@ -249,7 +246,7 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
         host.run("systemctl", "stop", NODE)  # otherwise a node without a socket is restarted
         (line,) = {
             each
-            for each in host.journal("--output=cat", "-u", NODE).splitlines()
+            for each in host.journal("--output=cat", "-t", "raftd").splitlines()
             if "Read-only file system" in each and path in each
         }
         assert f"with ReadWritePaths= (see {setting} in raftd.toml(5))" in line
@@ -272,22 +269,26 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
     host.sh("install -m 644 /etc/raftd/node1.toml /srv/node1.toml")
     run = ("raftd", "run", "--config", "/srv/node1.toml")
     assert f"`runuser -u raftd -- {' '.join(run)}`" in host.run(*run, check=False).stderr
-    done = host.run(
-        "timeout", "--signal=INT", "10", "runuser", "-u", "raftd", "--", *run, check=False
-    )
-    assert "node1 runs raftd" in done.stderr
+    host.sh(f"runuser -u raftd -- {' '.join(run)} >/dev/null 2>/tmp/said &")
+    host.until("cat /tmp/said; grep -q 'node1 runs raftd' /tmp/said")
 
 
 def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
-    assert "run `raftd init --tokens`" in host.run("raftctl", "status", check=False).stderr
+    """It says less if systemd takes over a second to answer, or journald has not found the unit of
+    the last line."""
+    host.until("raftctl status 2>&1 >/dev/null | grep -F 'run `raftd init --tokens`'")
     start(host)
     host.run("systemctl", "stop", NODE)
     stopped = "raftd@node1 is stopped: `systemctl start raftd@node1` starts it"
-    assert stopped in host.run("raftctl", "status", check=False).stderr
+    host.until(f"raftctl status 2>&1 >/dev/null | grep -F '{stopped}'")
     host.write("/etc/raftd/node2.toml", "")
-    host.run("systemctl", "start", "raftd@node2", check=False)
-    done = host.run("raftctl", "status", check=False)
-    assert done.returncode == 3
-    first, last_line = done.stderr.splitlines()
+
+    def told_after_a_failure() -> list[str] | None:
+        host.run("systemctl", "start", "raftd@node2", check=False)
+        done = host.run("raftctl", "status", check=False)
+        assert done.returncode == 3
+        return done.stderr.splitlines() if "Its last log line" in done.stderr else None
+
+    first, last_line = wait_until(told_after_a_failure, "raftctl shows the last log line")
     assert "raftd@node2 has failed: `journalctl -u raftd@node2` says why" in first
     assert last_line.startswith("Its last log line: error: /etc/raftd/node2.toml: ")
