@@ -29,6 +29,8 @@ STATUS_S = 3.0
 CONFIRM_S = 3.0
 """A set that has started just before an OK gets this long to answer the client's next question."""
 BROKEN = {"standby-broken", "service-no-standby"}
+LINGERING = {"elections-frequent", "disk-slow"}
+"""These findings last for minutes after their cause, which may be a stall of the real machine."""
 
 
 class Lab:
@@ -233,8 +235,7 @@ class Lab:
             self._reported[shape.name] = time.monotonic()
 
     def _findings(self, node: str) -> list[dict[str, Any]]:
-        """Empty if the host says OK. `elections-frequent` lasts for a quarter of an hour, and would
-        hide each wrong OK in that time."""
+        """Empty if the host says OK. A LINGERING finding would hide each wrong OK meanwhile."""
         host = self.hosts[node]
         check = host.run("raftctl", "status", "--check", check=False)
         if check.returncode == 0:
@@ -242,5 +243,5 @@ class Lab:
         if check.returncode == 1:
             with suppress(ValueError, KeyError):
                 status = json.loads(host.run("raftctl", "status", "-ojson", check=False).stdout)
-                return [each for each in status["findings"] if each["code"] != "elections-frequent"]
+                return [each for each in status["findings"] if each["code"] not in LINGERING]
         return [{"code": "no-status", "cause": check.stdout + check.stderr}]

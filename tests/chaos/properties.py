@@ -5,7 +5,7 @@
    last action. This does not hold while the set is held, its holder cannot stop it, or its holder's
    set differs.
 3. When clients have had no answer for SILENCE_S, `raftctl status --check` is not OK on any host.
-   Within RECOVERY_S of the repair, it is OK on all, apart from `elections-frequent`.
+   Within RECOVERY_S of the repair, it is OK on all, apart from lab.py's LINGERING findings.
 4. The watchdog never resets a host that can stop its fenced set in time.
 
 For 2 and 3, a frozen service counts only if it has a check.
