@@ -35,6 +35,7 @@ PAGES = (*sorted(ROOT.glob("docs/*.md")), README)
 FOR_DEVELOPERS = [ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")]
 SOCKET = "raftd-demo/node1/raftd.sock"
 READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
+READING += ("raftctl doctor", "timeout 3 python3 example.py")
 """These may be repeated, because it can take a moment until they show the expected output."""
 
 _BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
@@ -155,6 +156,9 @@ def check(home: Path, exports: str, command: str, shown: str) -> None:
         is_too_early = command.startswith(READING) or done.returncode == ExitCode.NO_QUORUM
         message = f"$ {command}\n{done.stdout}\nis not\n{shown}"
         assert is_too_early and time.monotonic() < end, message
+    if lock := re.fullmatch(r"raftctl lock (\w+) .*&", command):
+        held = re.compile(rf"^{lock[1]} +\d+ +held ", re.MULTILINE)
+        wait_until(lambda: held.search(run(home, "raftctl locks").stdout), "it has the lock")
 
 
 def commands(page: Path) -> Iterator[tuple[click.Command, list[str]]]:

@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,9 +14,15 @@ import pytest
 from tests.bench import comparison, distance, generator
 from tests.bench.comparison import Plan, compare
 from tests.bench.measuring import Measurement, Options, parse
-from tests.bench.systems import NODES
+from tests.bench.systems import NODES, Raftd
 
 PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
+
+
+@pytest.fixture
+def calm(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, the default timeouts allow an election, which fails calls."""
+    monkeypatch.setattr(comparison, "Raftd", partial(Raftd, election_timeout_ms=[3000, 4000]))
 
 
 def test_both_generators_have_the_same_options() -> None:
@@ -75,6 +82,7 @@ def test_the_bench_needs_no_tool_of_developers() -> None:
 
 @pytest.mark.long
 @pytest.mark.system
+@pytest.mark.usefixtures("calm")
 def test_a_distant_put_takes_at_least_a_round_trip_and_a_sync(tmp_path: Path) -> None:
     if reason := distance.why_not(tmp_path):
         pytest.skip(reason)
@@ -88,6 +96,7 @@ def test_a_distant_put_takes_at_least_a_round_trip_and_a_sync(tmp_path: Path) ->
 
 @pytest.mark.long
 @pytest.mark.system
+@pytest.mark.usefixtures("calm")
 @pytest.mark.parametrize("language", ["go", "python"])
 def test_a_run_measures_every_scenario(
     language: str, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch

@@ -12,7 +12,7 @@ from typing import Any, Self
 import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
-from raftd.client import AsyncClient, AsyncLease, AsyncSession, Client
+from raftd.client import AsyncClient, AsyncLease, AsyncSession, Client, leases
 from tests.raftctl.fake_daemon import FakeDaemon
 from tests.varlink.conftest import live_path, node
 
@@ -75,6 +75,12 @@ def making(kind: str) -> Iterator[MakeClient]:
             return Blocking(portal, AsyncClient(*arguments, **options))
 
         yield make
+
+
+@pytest.fixture(autouse=True)
+def _time_to_revoke(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client gives up silently after a second, and a busy machine can stall for longer."""
+    monkeypatch.setattr(leases, "REVOKE_TIMEOUT_S", 20.0)
 
 
 @pytest.fixture(params=["sync", "asyncio", "trio"])

@@ -257,11 +257,13 @@ def test_an_endless_reply_is_reported(path: Path, monkeypatch: pytest.MonkeyPatc
 
 def test_a_stream_can_bound_the_wait_for_each_reply(path: Path) -> None:
     def one_reply(connection: socket.socket) -> None:
-        connection.recv(65536)
         connection.sendall(b'{"parameters":{"n":1},"continues":true}\0')
+        sent.set()
         hanging(connection)
 
+    sent = threading.Event()
     with answering(path, one_reply), Connection(path) as connection:
+        assert sent.wait(10)  # the bound is for the first reply, too
         stream = connection.stream(PING, reply_timeout=0.05)
         assert next(stream) == {"n": 1}
         with pytest.raises(TimedOut):

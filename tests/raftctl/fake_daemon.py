@@ -72,10 +72,10 @@ class FakeDaemon:
         traceback: TracebackType | None,
     ) -> None:
         self._closing.set()
-        for each in (self._listener, *self._connections):
-            with suppress(OSError):  # it has ended already
-                each.shutdown(socket.SHUT_RDWR)
-            each.close()
+        _end(self._listener)
+        self._threads[0].join(5)  # it may still be adding a connection and its thread
+        for each in self._connections:
+            _end(each)
         for thread in self._threads:
             thread.join(5)
 
@@ -145,6 +145,12 @@ class FakeDaemon:
         if not ends:
             self._closing.wait()
         return False
+
+
+def _end(sock: socket.socket) -> None:
+    with suppress(OSError):  # it has ended already
+        sock.shutdown(socket.SHUT_RDWR)
+    sock.close()
 
 
 def _send(connection: socket.socket, message: Parameters) -> None:

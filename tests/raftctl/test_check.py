@@ -76,6 +76,6 @@ def test_a_node_that_does_not_answer_is_reported_in_one_line(
     daemon: FakeDaemon, raftctl: Raftctl, answer: object, code: int
 ) -> None:
     daemon.answers["GetStatus"] = answer
-    result = raftctl("--timeout", "0.1", "status", "--check")
+    result = raftctl("--timeout", "0.1" if answer is SILENCE else "20", "status", "--check")
     assert (result.code, result.err) == (code, "")
     assert result.text.count("\n") == 1

@@ -32,8 +32,8 @@ def test_all_commands_show_the_same_list(daemon, raftctl, found, code, words):
     assert json.loads(raftctl("doctor", "-o", "json").out)["findings"] == found
 
 
-def codes(raftctl, *words):
-    result = raftctl("--timeout", "0.5", "doctor", "-o", "json", *words)
+def codes(raftctl, *words, timeout="20"):
+    result = raftctl("--timeout", timeout, "doctor", "-o", "json", *words)
     assert result.code == 2
     return [each["code"] for each in json.loads(result.out)["findings"]]
 
@@ -45,7 +45,7 @@ def test_a_daemon_of_the_earlier_release(daemon, raftctl):
 
 def test_a_frozen_daemon(daemon, raftctl):
     daemon.answers["GetStatus"] = SILENCE
-    assert codes(raftctl, "--config", "node1.toml") == ["node-silent"]
+    assert codes(raftctl, "--config", "node1.toml", timeout="0.5") == ["node-silent"]
 
 
 @pytest.mark.long

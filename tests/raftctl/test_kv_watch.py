@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from raftd.client.sync import Client
-from tests.system.cluster import Cluster
+from tests.system.cluster import CALM, Cluster
 from tests.system.test_disaster import digest, raftd
 
 pytestmark = pytest.mark.system
@@ -23,7 +23,8 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture(scope="module")
 def socket() -> Iterator[Path]:
-    with Cluster(1).start() as cluster:
+    """Even a single node refuses writes when a sync takes longer than its election timeout."""
+    with Cluster(1, **CALM).start() as cluster:
         yield cluster.wait_for_leader().socket
 
 
@@ -99,7 +100,7 @@ def test_a_command_runs_for_each_change_and_its_failure_ends_the_watch(socket: P
 @pytest.mark.long
 def test_no_change_is_missed_in_silence(capfd: pytest.CaptureFixture[str]) -> None:
     """After `raftd recover`, all old positions count as trimmed."""
-    with Cluster(1).start() as cluster:
+    with Cluster(1, **CALM).start() as cluster:
         node = cluster.wait_for_leader()
         first, *_ = write(node.socket)
         node.stop()

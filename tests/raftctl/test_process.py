@@ -329,7 +329,7 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
 def _complete(daemon: FakeDaemon, line: str) -> list[str]:
     words = line.split(" ")
     done = subprocess.run(
-        _RAFTCTL,
+        [sys.executable, "-m", "tests.raftctl.patient"],
         env=_environment(
             daemon,
             _RAFTCTL_COMPLETE="bash_complete",

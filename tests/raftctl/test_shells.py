@@ -23,7 +23,7 @@ SHELLS = {
     "fish": (["--no-config"], "_RAFTCTL_COMPLETE=fish_source raftctl | source"),
 }
 RAFTCTL = f"""#!/bin/sh
-[ -z "$_RAFTCTL_COMPLETE" ] || exec {sys.executable} -m raftctl
+[ -z "$_RAFTCTL_COMPLETE" ] || exec {sys.executable} -m tests.raftctl.patient
 printf '%s\\n' "$@" >words; echo the-command-ran
 """
 ODD = "odd$(touch marker); a,b 'c' \"d\" * {e,f} !! (g) >marker & #\\x2d \u00e9"
@@ -134,6 +134,9 @@ def test_bash_gets_only_what_is_safe_at_the_cursor(daemon, variables, expected):
     _store(daemon, ["ab", "a$b", "a'b"])
     variables |= {"_RAFTCTL_COMPLETE": "bash_complete", "RAFTD_SOCKET": str(daemon.path)}
     found = subprocess.check_output(
-        [sys.executable, "-m", "raftctl"], env=os.environ | variables, text=True
+        [sys.executable, "-m", "tests.raftctl.patient"],
+        env=os.environ | variables,
+        cwd=Path(__file__).parents[2],
+        text=True,
     )
     assert found.splitlines() == [f"plain,{word}" for word in expected]

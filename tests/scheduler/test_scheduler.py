@@ -60,7 +60,7 @@ async def test_soon_is_once_however_often_it_is_asked_for(scheduler: Scheduler) 
     for _ in range(3):
         scheduler.soon(call)
     assert not made
-    await trio.sleep(0.01)
+    await wait_all_tasks_blocked()
     assert made == [1]
 
 
@@ -121,12 +121,12 @@ async def test_a_socket_is_read_until_it_is_forgotten(scheduler: Scheduler) -> N
     with ours, theirs:
         scheduler.readable(ours, lambda: received.append(ours.recv(10)))
         theirs.send(b"a")
-        await trio.sleep(0.01)
+        await wait_all_tasks_blocked()
         theirs.send(b"b")
-        await trio.sleep(0.01)
+        await wait_all_tasks_blocked()
         scheduler.forget(ours)
         theirs.send(b"c")
-        await trio.sleep(0.01)
+        await wait_all_tasks_blocked()
     assert received == [b"a", b"b"]
 
 

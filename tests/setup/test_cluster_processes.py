@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.waiting import wait_until
+
 pytestmark = pytest.mark.system
 
 PATIENCE_S = 30
@@ -55,6 +57,11 @@ def kv(directory: Path, node: str, *arguments: str) -> str:
         assert time.monotonic() < deadline, done.stderr
 
 
+def answers(directory: Path, node: str) -> bool:
+    with socket.socket(socket.AF_UNIX) as client:
+        return client.connect_ex(str(directory / node / "raftd.sock")) == 0
+
+
 @pytest.mark.long
 def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
     """pitfall 1"""
@@ -74,6 +81,8 @@ def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
     with running(tmp_path) as process:
         read_until(process, "leads term")
         assert kv(tmp_path, "node2", "get", "key") == "value"
+        # While node3 is still starting, SIGTERM would kill it instead of stopping it.
+        wait_until(lambda: answers(tmp_path, "node3"), "node3 is up")
         process.send_signal(signal.SIGTERM)
         read_until(process, "node3 stopped")
         assert process.wait(PATIENCE_S) == 0

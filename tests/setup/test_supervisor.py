@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import IO
 
 import pytest
@@ -195,7 +195,10 @@ def test_names_have_colours_on_a_terminal(no_color: str | None, coloured: bool) 
     command = [sys.executable, "-c", SUPERVISE, "print('hello')"]
     subprocess.run(command, stdout=slave, env=environment, check=False, timeout=PATIENCE_S)
     os.close(slave)
-    said = os.read(master, 65536).decode()
+    said = ""
+    with suppress(OSError):  # Linux: EIO at the end
+        while data := os.read(master, 65536):
+            said += data.decode()
     os.close(master)
     assert "| hello" in said if not coloured else "hello" in said
     assert ("\x1b[36mn1      |" in said) == coloured

@@ -1,12 +1,18 @@
 """Nothing that a release has offered disappears."""
 
+import os
+
 import pytest
 
 from tests.surface import HERE, ROOT, breaks, facts, recorded
+from tests.test_docs import in_memory
 
 
 @pytest.mark.system
-def test_the_surface_of_every_release_is_still_there():
+def test_the_surface_of_every_release_is_still_there(monkeypatch):
+    # The finding of a slow disk would change an exit status. The directory also has a script.
+    if (memory := in_memory()) and not os.statvfs(memory).f_flag & os.ST_NOEXEC:
+        monkeypatch.setenv("TMPDIR", str(memory))
     now = facts(ROOT, "declared") | facts(ROOT, "observed")
     superseded = recorded(HERE / "superseded.txt")
     releases = sorted(HERE.glob("releases/*.txt"))
