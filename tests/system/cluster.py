@@ -177,6 +177,18 @@ class Cluster:
 
         wait_until(same, "all have applied the same log")
 
+    def wait_until_settled(self) -> None:
+        """Wait until all have applied the entry that raises the feature level. The leader of a new
+        cluster writes it by itself, at about the time when `start` returns."""
+
+        def has_risen() -> bool:
+            with self.running[0].client() as client:
+                entries = client.call("Node.ReadLog", count=100)["entries"]
+            return any(each["kind"] == "features" for each in entries)
+
+        wait_until(has_risen, "the feature level is raised")
+        self.wait_until_converged()
+
     def logs(self) -> str:
         """The ends of all logs, for the message of a failure."""
         parts = []
