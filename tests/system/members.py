@@ -14,8 +14,13 @@ from tests.system.waiting import wait_until
 TIMEOUT_MS = 10_000
 
 
-def change(cluster: Cluster, action: str, name: str, **parameters: Any) -> dict[str, Any]:
-    """Make a change through any node, and repeat it until it was certainly done."""
+def change(
+    cluster: Cluster, action: str, name: str, *, may_refuse: bool = False, **parameters: Any
+) -> dict[str, Any]:
+    """Make a change through any node, and repeat it until it was certainly done.
+
+    A member that is late can cause a refusal for lack of a quorum. So that is returned only with
+    `may_refuse`, or in a dry run."""
 
     def done() -> dict[str, Any] | None:
         for node in [each for each in cluster.running if not each.is_paused]:
@@ -37,7 +42,9 @@ def change(cluster: Cluster, action: str, name: str, **parameters: Any) -> dict[
             refused = answer.get("refused") or ""
             if "already" in refused:
                 return answer  # an earlier attempt was successful, or the test expects a refusal
-            if answer.get("index") is not None or parameters.get("dry_run") or "quorum" in refused:
+            if answer.get("index") is not None or parameters.get("dry_run"):
+                return answer
+            if may_refuse and "quorum" in refused:
                 return answer
         return None
 
@@ -85,12 +92,18 @@ def wait_until_voter(cluster: Cluster, name: str) -> None:
 
 
 def members(cluster: Cluster) -> dict[str, str]:
-    """Name -> voter, learner, joining or leaving, from a node that has a leader. Else empty."""
-    for node in cluster.running:
-        status = node.status()
-        if status is not None and status["writable"] and not status["joint"]:
-            return {each["name"]: each["membership"] for each in status["members"]}
-    return {}
+    """Name -> voter, learner, joining or leaving, as soon as a leader says it."""
+
+    def at_leader() -> dict[str, str] | None:
+        for node in cluster.running:
+            status = node.status()
+            if status is None or status["leader"] != node.name:
+                continue
+            if status["writable"] and not status["joint"]:
+                return {each["name"]: each["membership"] for each in status["members"]}
+        return None
+
+    return wait_until(at_leader, "a leader names the members")
 
 
 def forget(cluster: Cluster, name: str) -> None:

@@ -116,7 +116,7 @@ def test_a_leader_that_is_cut_off_is_removed_by_the_others() -> None:
     """pitfalls 18, 47 and 48: the old leader continues for a moment, but cannot commit anything. It
     is removed meanwhile. When the network works again, it learns that and disturbs nobody."""
     recorder = Recorder()
-    with partitionable_cluster() as (cluster, network):
+    with partitionable_cluster(**CALM) as (cluster, network):
         live = list(cluster)
         with Load(live, recorder=recorder, clients=6) as load:
             load.wait_for_acknowledged(30)
@@ -164,6 +164,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused() -> None:
     with Cluster(3, **CALM).start() as cluster:
         leader = cluster.wait_for_leader()
         dead, other = cluster.others(leader)
+        cluster.wait_until_converged()
         dry = change(cluster, "remove", other.name, dry_run=True)
         assert (dry["before"]["tolerates"], dry["after"]["tolerates"]) == (1, 0)
         assert dry["refused"] is None
@@ -172,7 +173,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused() -> None:
             lambda: change(cluster, "remove", other.name, dry_run=True)["refused"] is not None,
             f"the leader notices that {dead.name} is dead",
         )
-        report = change(cluster, "remove", other.name)
+        report = change(cluster, "remove", other.name, may_refuse=True)
         assert report["forcible"]
         assert f"only {leader.name} answers, and 2 are needed" in report["refused"]
         assert sorted(members(cluster)) == ["node1", "node2", "node3"]
@@ -209,7 +210,7 @@ def _address_of(node: Node, name: str) -> str:
 
 
 def test_a_drained_node_does_not_lead_after_a_restart() -> None:
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **CALM).start() as cluster:
         leader = cluster.wait_for_leader()
         with leader.client() as client:
             assert client.call("Node.Drain") == {"name": leader.name}
@@ -223,11 +224,15 @@ def test_a_drained_node_does_not_lead_after_a_restart() -> None:
             with old.client() as client:
                 new = client.call("Node.TransferLeadership", timeout_ms=5000)["leader"]
             assert new in {each.name for each in others}
-        status = others[0].wait_until_up()
-        assert [each["name"] for each in status["members"] if each["drained"]] == [leader.name]
+        assert wait_until(lambda: _drained(others[0]), "a member is drained") == [leader.name]
         with others[0].client() as client:
             assert client.call("Node.Undrain", name=leader.name) == {"name": leader.name}
             wait_until(lambda: _can_lead(cluster, leader), f"{leader.name} leads again")
+
+
+def _drained(asked: Node) -> list[str]:
+    """Only those that answer in time."""
+    return [each["name"] for each in asked.wait_until_up()["members"] if each["drained"]]
 
 
 def _can_lead(cluster: Cluster, node: Node) -> bool:

@@ -132,6 +132,7 @@ def test_a_running_cluster_becomes_encrypted_one_node_after_the_other() -> None:
         issue(cluster)
         cluster.start()
         cluster.wait_until_writable(cluster["node1"], "a", "1")
+        cluster.wait_until_converged()
         for node in cluster:
             address = f"tls+tcp://127.0.0.1:{free_port()}"
             with cluster.wait_for_leader().client() as client:  # other nodes may not reach it now
@@ -142,8 +143,8 @@ def test_a_running_cluster_becomes_encrypted_one_node_after_the_other() -> None:
             node.stop()
             node.settings["listen"] = address
             node.start()
-            cluster.wait_until_converged()
             cluster.wait_until_writable(node, "last", node.name)
+            cluster.wait_until_converged()  # so the leader reaches it, as the next change demands
         leader = cluster.wait_for_leader()
         addresses = [each["address"] for each in leader.wait_until_up()["members"]]
         assert all(address.startswith("tls+tcp://") for address in addresses)
