@@ -9,7 +9,7 @@ import pytest
 
 from tests.history import Recorder
 from tests.system.client import CallError
-from tests.system.cluster import Cluster, free_port
+from tests.system.cluster import CALM, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.members import add, change
 from tests.system.node import Node, tcp_ports
@@ -38,6 +38,7 @@ def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
     with alone() as cluster:
         node = cluster["node1"]
         node.settings["members"] = {"node1": f"tcp://127.0.0.1:{free_port()}"}
+        node.settings |= CALM  # a write that takes an election timeout is a warning, too
         cluster.start()
         assert tcp_ports(node.pid) == set()
         assert node.log.count("warning") == 1

@@ -88,7 +88,7 @@ def test_follower_far_behind_catches_up_by_a_snapshot(append_bytes: int) -> None
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_converged()
-        behind = _member(leader, follower.name)["last_index"]
+        behind = _member(follower, follower.name)["last_index"]
         assert isinstance(behind, int)
         follower.kill()
         with leader.client() as client:
@@ -281,9 +281,9 @@ def test_sigterm_ends_followers_candidates_and_single_nodes() -> None:
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
         follower, other = cluster.others(leader)
+        cluster.wait_until_converged()
         follower.stop()
         other.kill()
-        cluster.wait_until_converged([leader])
         leader.stop()
         leader.start()
         leader.wait_until_up()

@@ -106,7 +106,10 @@ def test_one_survivor_becomes_a_cluster_and_the_dead_stay_out() -> None:
             program.session()
         dead.start()  # its disk still works after all
         dead.wait_for_log("refuse")
-        assert "another cluster" in dead.log_of_this_life + survivor.log_of_this_life
+        wait_until(
+            lambda: "another cluster" in dead.log_of_this_life + survivor.log_of_this_life,
+            "one of them says why",
+        )
         assert contents(survivor) == written | {"key-new": "x"}
         status = survivor.status()
         assert status is not None

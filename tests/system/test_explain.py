@@ -96,6 +96,7 @@ def test_partitions():
                 if both_ways:
                     network.cut(term.leader.name, other.name)
             term.wait_for_successor()
+            term.leader.wait_for_log(f"has lost its quorum in term {term.number}")
             alone = raftctl(term.leader, "explain")
             assert "kept running, but lost its quorum" in alone
             network.heal()

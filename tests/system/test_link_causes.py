@@ -24,8 +24,11 @@ def until_found(node, words):
     """The finding whose cause has these words."""
 
     def look():
-        findings = (node.status() or {}).get("findings", [])
+        status = node.status() or {}
+        findings = status.get("findings", [])
         assert "firewall" not in str(findings)
+        if not status.get("writable"):
+            return None  # a healthy member was late, and no-quorum may have the same words
         return next((each for each in findings if words in each["cause"]), None)
 
     return wait_until(look, f"{node.name} says {words!r}")

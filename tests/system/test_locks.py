@@ -157,11 +157,20 @@ def test_a_lock_is_held_until_the_last_process_that_inherited_it_has_ended(
     assert result(second)[:2] == (0, "mine\n")
 
 
-def test_raftctl_waits_for_what_its_command_has_left_behind(hosts: list[Node]) -> None:
-    script = "(sleep 2; echo late) & exit 3"
-    code, out, errors = result(raftctl(hosts[0], "lock", "left", "--", "sh", "-c", script))
+def test_raftctl_waits_for_what_its_command_has_left_behind(
+    hosts: list[Node], tmp_path: Path
+) -> None:
+    end = tmp_path / "end"
+    script = f"(until [ -e {end} ]; do sleep 0.05; done; echo late) & exit 3"
+    run = raftctl(hosts[0], "lock", "left", "--", "sh", "-c", script)
+    assert run.stderr is not None
+    try:
+        assert "processes that it has started still have the lock" in run.stderr.readline()
+        assert run.poll() is None
+    finally:
+        end.touch()
+        code, out, _ = result(run)
     assert (code, out) == (3, "late\n")
-    assert "processes that it has started still have the lock" in errors
 
 
 def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(

@@ -24,6 +24,9 @@ def test_old_nodes_answer_and_old_jobs_are_judged():
         cluster.start().wait_until_writable(old)
         raftctl(SECOND, old, "once", "report", "--every", "20h", "--", "false")
         wait_until(lambda: codes(new) >= {"versions-mixed", "job-failed"}, "both are found")
-        assert json.loads(raftctl(SECOND, new, "status", "--check"))["state"] == "ok"
+        wait_until(
+            lambda: json.loads(raftctl(SECOND, new, "status", "--check"))["state"] == "ok",
+            "the old raftctl finds no fault",
+        )
         third.kill()
         wait_until(lambda: codes(old) == {"member-down"}, "an old node's status is used")
