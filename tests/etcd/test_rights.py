@@ -35,7 +35,8 @@ class Desk(ExitStack):
         cluster = self.enter_context(Cluster(size, election_timeout_ms=[2000, 3000]))
         for node in cluster:
             node.settings["etcd"] = {"listen": f"https://127.0.0.1:{free_port()}"} | etcd
-        self.node = cluster.start().wait_for_leader()
+        cluster.start().wait_until_settled()
+        self.node = cluster.wait_for_leader()
         return cluster
 
     def ctl(self, words, status=0):
