@@ -14,6 +14,8 @@ UNITS = "/etc/systemd/system"
 TICK_PORT = 9000
 WATCHDOG = "standin"
 KEEPER = f"raftd-fence@{WATCHDOG}"
+_WAIT_FOR_READER = f"[Service]\nExecStartPre=sh -c ': >/dev/{WATCHDOG}'\n"
+"""The keeper cannot open the FIFO before the observer has. This blocks until then."""
 
 
 class Shape(NamedTuple):
@@ -175,5 +177,6 @@ def install(tree: Path, shapes: Iterable[Shape]) -> None:
             write(f"/etc/raftd/units/{shape.unit.removesuffix('.service')}.toml", shape.settings)
         if shape.is_fenced:
             write("/etc/tmpfiles.d/watchdog.conf", f"p /dev/{WATCHDOG} 0600\n")
+            write(f"{UNITS}/{KEEPER}.service.d/reader.conf", _WAIT_FOR_READER)
         if shape.only_addresses_move:
             systemctl("enable", shape.service)
