@@ -17,7 +17,7 @@ from tests.etcd.authority import Authority
 from tests.etcd.clients import Grpc, Json, Refusal, b64, revision_of, url_of, with_ports
 from tests.etcd.virtual import GRPC, framed
 from tests.http.wire import MiB, Streams, post
-from tests.system.cluster import Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.waiting import wait_until
 
 pytestmark = pytest.mark.system
@@ -103,8 +103,7 @@ def test_the_cluster_command_serves_a_port_for_each_node():
 
 @pytest.mark.long
 def test_a_flood_costs_bounded_memory_and_disturbs_nobody():
-    settings = {"election_timeout_ms": [3000, 4000]}
-    with with_ports(Cluster(3, **settings)) as cluster, ExitStack() as stack:
+    with with_ports(Cluster(3, **STEADY)) as cluster, ExitStack() as stack:
         node = cluster.start().wait_for_leader()
         term, rpc = node.status()["term"], stack.enter_context(Grpc(url_of(node)))
         burst = [rpc.begin("Put", key=b"large", value=bytes(10**6)) for _ in range(80)]

@@ -20,7 +20,9 @@ from tests.system.waiting import PATIENCE_S, wait_until
 ELECTION_TIMEOUT_MS = (300, 600)
 HEARTBEAT_INTERVAL_MS = 50
 CALM: dict[str, Any] = {"election_timeout_ms": [1000, 2000], "heartbeat_interval_ms": 50}
-"""Settings for tests in which no election may happen, however busy the machine is."""
+"""Settings for tests that an election would disturb."""
+STEADY: dict[str, Any] = CALM | {"election_timeout_ms": [3000, 4000]}
+"""For those that rule one out for many seconds, in which a busy machine may stall."""
 LOG_TAIL_LINES = 60
 KEEP = "RAFTD_TESTS_KEEP"
 """An environment variable. If it is set, the directories of clusters are kept."""

@@ -8,7 +8,7 @@ import pytest
 
 from tests.history import Recorder
 from tests.system.clock import WallClock, require_library
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
@@ -21,7 +21,7 @@ def test_jumps_of_wall_clocks_change_nothing() -> None:
     """pitfall 83: no lease, timeout or election is measured with the wall clock."""
     library = require_library()
     recorder = Recorder()
-    with Cluster(3, **CALM) as cluster:
+    with Cluster(3, **STEADY) as cluster:
         clocks = {node.name: WallClock(node, library) for node in cluster}
         cluster.start()
         leader = cluster.wait_for_leader()

@@ -10,7 +10,7 @@ import pytest
 
 from tests.history import Recorder
 from tests.system.client import CallError, decode, encode
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.load import Load, assert_linearizable, assert_same_state, read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
@@ -167,7 +167,7 @@ def test_read_that_waited_in_a_paused_leader_is_not_stale() -> None:
 @pytest.mark.long
 def test_pause_of_a_follower_disturbs_nobody() -> None:
     """pitfall 18: because of pre-vote, it continues in the same term, with the same leader."""
-    with Cluster(3, **CALM).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         before = leader.wait_until_up()["term"]

@@ -16,7 +16,7 @@ from tests.bench.processes import memory
 from tests.certificates import needs_openssl
 from tests.history import Recorder
 from tests.system.certified import issue
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import CALM, STEADY, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
@@ -33,7 +33,7 @@ SOME_MORE = 48 << 20
 def test_hostile_bytes_on_the_peer_port() -> None:
     """pitfall 13, 74, 77: the daemon keeps running, needs little memory, and answers."""
     dice = random.Random(11)
-    with Cluster(3, **CALM).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         term = leader.wait_until_up()["term"]
         cluster.wait_until_writable(leader, "a", "1")

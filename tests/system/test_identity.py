@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.history import Recorder
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
@@ -59,8 +59,8 @@ def test_two_clusters_on_swapped_addresses_refuse_each_other() -> None:
     """pitfall 10, 11: they ignore messages of the other cluster, report why, and mix no data."""
     addresses = {f"node{number}": f"tcp://127.0.0.1:{free_port()}" for number in range(1, 4)}
     with (
-        Cluster(3, addresses=addresses, label="red", **CALM).start() as red,
-        Cluster(3, label="blue", **CALM).start() as blue,
+        Cluster(3, addresses=addresses, label="red", **STEADY).start() as red,
+        Cluster(3, label="blue", **STEADY).start() as blue,
     ):
         red.wait_until_writable(red["node1"], "colour", "red")
         blue.wait_until_writable(blue["node1"], "colour", "blue")

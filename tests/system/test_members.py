@@ -8,7 +8,7 @@ import pytest
 
 from tests.history import Recorder
 from tests.system.client import CallError
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import CALM, STEADY, Cluster, free_port
 from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.members import add, change, forget, join, members, wait_until_voter
 from tests.system.node import Node
@@ -89,7 +89,7 @@ def test_the_leader_is_removed_again_and_again_under_load() -> None:
 def test_members_change_while_one_is_cut_off() -> None:
     """pitfalls 18, 44 and 49: node3 is paused while two others are added and it is removed. When it
     continues, it disturbs nobody."""
-    with Cluster(3, **CALM).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         away = cluster.others(leader)[0]
         away.pause()

@@ -13,7 +13,7 @@ import pytest
 from raftd.client import Client
 from tests.history import Recorder
 from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import CALM, STEADY, Cluster
 from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.network import Network, require_namespaces
 from tests.system.waiting import wait_until
@@ -75,7 +75,7 @@ def test_leader_alone_neither_reads_nor_writes_and_converges_after_healing() -> 
 
 def test_isolated_follower_comes_back_into_the_same_term() -> None:
     """pitfall 18: although it has asked for votes again and again meanwhile."""
-    with partitionable_cluster(**CALM) as (cluster, network):
+    with partitionable_cluster(**STEADY) as (cluster, network):
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         term = leader.wait_until_up()["term"]
