@@ -1,3 +1,3 @@
 """raftd: a Raft consensus daemon for ordinary Linux hosts."""
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

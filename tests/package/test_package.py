@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftd import __version__
 from tests.package.conftest import MEMBERS, NEXT_VERSION
 from tests.package.machine import Machine
 from tests.system.waiting import wait_until
@@ -107,7 +108,7 @@ def test_other_python_programs_do_not_see_the_modules_of_the_package(host: Machi
         "mkdir -p /tmp/x && cd /tmp/x && echo 'raise SystemExit(9)' >click.py && raftd --version"
     )
     paths = host.sh("PYTHONPATH=/tmp/x raftctl --version; PYTHONPATH=/tmp/x raftd --version")
-    assert paths == "raftctl 0.3.0\nraftd 0.3.0"
+    assert paths == f"raftctl {__version__}\nraftd {__version__}"
 
 
 def test_the_package_has_no_tls_library_of_its_own(host: Machine) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from raftctl import exit_codes, failure, slips
+from raftd import __version__
 from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.canned import base64
 from tests.raftctl.conftest import Raftctl
@@ -128,7 +129,10 @@ _REASON = {"reason": "because"}
             "org.varlink.service.MethodNotFound",
             {"method": "x"},
             1,
-            "the daemon does not know io.raftd.Node.Reload: is it older than this raftctl (0.3.0)?",
+            (
+                "the daemon does not know io.raftd.Node.Reload: is it older than this raftctl "
+                f"({__version__})?"
+            ),
         ),
         (
             "status",

@@ -9,6 +9,7 @@ import pytest
 
 from raftctl import status_view
 from raftctl.answers import Status
+from raftd import __version__
 from tests.raftctl import canned
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.raftctl.fake_daemon import SILENCE, Error, FakeDaemon
@@ -227,17 +228,17 @@ def test_transfer_prints_the_new_leader(daemon: FakeDaemon, raftctl: Raftctl) ->
 def test_version_prints_the_versions_of_client_and_daemon(
     daemon: FakeDaemon, raftctl: Raftctl
 ) -> None:
-    assert raftctl("version").text == "raftctl  0.3.0\nraftd    0.1.0, node node1\n"
+    assert raftctl("version").text == f"raftctl  {__version__}\nraftd    0.1.0, node node1\n"
     found = json.loads(raftctl("version", "-o", "json").out)
-    assert found == {"client": "0.3.0", "daemon": "0.1.0", "node": "node1"}
+    assert found == {"client": __version__, "daemon": "0.1.0", "node": "node1"}
 
 
 def test_version_without_a_daemon(raftctl: Raftctl) -> None:
     result = raftctl("version")
-    assert (result.code, result.text) == (3, "raftctl  0.3.0\n")
+    assert (result.code, result.text) == (3, f"raftctl  {__version__}\n")
     found = raftctl("version", "-o", "json")
-    assert json.loads(found.out) == {"client": "0.3.0", "daemon": None, "node": None}
-    assert raftctl("--version").text == "raftctl 0.3.0\n"
+    assert json.loads(found.out) == {"client": __version__, "daemon": None, "node": None}
+    assert raftctl("--version").text == f"raftctl {__version__}\n"
 
 
 def test_reload_reports_success_or_a_missing_permission(
