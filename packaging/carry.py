@@ -1,11 +1,14 @@
 """Fetches and unpacks the Python packages that the Debian package contains.
 
-Debian 12 lacks some packages that raftd imports, or has them too old. So the .deb contains those in
-the lock (requirements.txt), in a directory that no other program uses. Only cffi is Debian's.
+Debian has most of these libraries, but in older versions that differ between its releases. The .deb
+bundles the versions in the lock (requirements.txt), in a directory that no other program uses. Only
+cffi is Debian's. The bundled copies receive no Debian security updates: see
+docs/bundled-libraries.md.
 
     python3 packaging/carry.py fetch               packages in the lock -> packaging/wheels
     python3 packaging/carry.py unpack DIRECTORY    packaging/wheels -> modules below DIRECTORY
     python3 packaging/carry.py sources DIRECTORY   packaging/wheels -> DIRECTORY/pynng, to compile
+    python3 packaging/carry.py list DIRECTORY      print what is bundled; DIRECTORY as for `sources`
 
 Only `fetch` needs the network. Whenever a file is read, its SHA-256 must be in the lock. The script
 uses only the standard library.
@@ -40,6 +43,10 @@ UNUSED = {"markdown-it-py", "mdurl", "pygments"}
 """Packages that are left out, because rich needs them only to show Markdown and source code."""
 UNWANTED_DIRECTORIES = {"_tests", "tests", "_tools", "include"}
 UNWANTED_SUFFIXES = {".pyi", ".typed", ".c", ".h", ".pyx", ".pxd"}
+LIST_HEADER = """\
+# Libraries that are bundled in /usr/lib/raftd. They receive no Debian security updates.
+# To update them, see /usr/share/doc/raftd/docs/bundled-libraries.md.
+# Columns: name, version, kind of code."""
 _PIN = re.compile(r"^([a-z0-9-]+)==(\S+)((?: \\\n +--hash=\S+)+)", re.MULTILINE)
 
 
@@ -57,8 +64,31 @@ def main(arguments: list[str]) -> None:
                 if package in FROM_SOURCE:
                     shutil.unpack_archive(fetched(package, version, hashes)[0], directory)
                     Path(directory, f"{package}-{version}").rename(Path(directory, package))
+        case ["list", directory]:
+            print(LIST_HEADER)
+            for package, version, kind in sorted(bundled(Path(directory))):
+                print(f"{package:<20} {version:<14} {kind}")
         case _:
-            sys.exit(f"usage: {sys.argv[0]} fetch | unpack DIRECTORY | sources DIRECTORY")
+            sys.exit(f"usage: {sys.argv[0]} fetch | (unpack | sources | list) DIRECTORY")
+
+
+def bundled(sources: Path) -> Iterator[tuple[str, str, str]]:
+    """Yield (name, version, kind of code) for each library that the build puts into the package."""
+    for package, version, hashes in pins(LOCK):
+        names = [name for file in fetched(package, version, hashes) for name, _ in modules(file)]
+        is_compiled = package in FROM_SOURCE or any(name.suffix == ".so" for name in names)
+        yield package, version, "Python with a C extension" if is_compiled else "Python"
+    yield "nng", nng_version(sources), "C, compiled into pynng"
+
+
+def nng_version(sources: Path) -> str:
+    """Return the version of the copy of nng in pynng's sources."""
+    header = sources / "pynng/nng/include/nng/nng.h"
+    text = header.read_text() if header.exists() else ""
+    numbers = re.findall(r"^#define NNG_(?:MAJOR|MINOR|PATCH)_VERSION +(\d+)", text, re.MULTILINE)
+    if len(numbers) != 3:
+        sys.exit(f"carry: cannot read nng's version from {header}. Adapt carry.py to this pynng.")
+    return ".".join(numbers)
 
 
 def pins(lock: Path) -> Iterator[tuple[str, str, set[str]]]:

@@ -136,3 +136,24 @@ def test_wheels_with_different_versions_of_a_module_stop_the_build(
     lock(carry, "a-b", "1.0", *contents)
     with pytest.raises(SystemExit, match="differ"):
         carry.main(["unpack", str(tmp_path / "lib")])
+
+
+def test_the_list_has_the_versions_of_the_wheels_and_of_nng(
+    carry: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    content = wheel({"ab/__init__.py": "", "ab/_fast.abi3.so": ""})
+    (carry.WHEELS / f"ab-1.0-cp311-abi3-manylinux2014_{MACHINE}.whl").write_bytes(content)
+    (carry.WHEELS / "ab-0.9-py3-none-any.whl").write_bytes(b"left over from an earlier build")
+    lock(carry, "ab", "1.0", content)
+    with pytest.raises(SystemExit, match="cannot read nng's version"):
+        carry.main(["list", str(tmp_path)])
+    header = tmp_path / "pynng/nng/include/nng/nng.h"
+    header.parent.mkdir(parents=True)
+    parts = {"MAJOR": 2, "MINOR": 13, "PATCH": 4}
+    header.write_text("".join(f"#define NNG_{part}_VERSION {n}\n" for part, n in parts.items()))
+    carry.main(["list", str(tmp_path)])
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.split(maxsplit=2) for line in lines if not line.startswith("#")] == [
+        ["ab", "1.0", "Python with a C extension"],
+        ["nng", "2.13.4", "C, compiled into pynng"],
+    ]

@@ -117,7 +117,8 @@ def next_version(package: Path, version: str, directory: Path) -> Path:
         control.read_text().replace(f"\nVersion: {old}\n", f"\nVersion: {version}\n")
     )
     module = tree / "usr" / "lib" / "raftd" / "raftd" / "__init__.py"
-    module.write_text(module.read_text().replace(f'"{old}"', f'"{version}"'))
+    upstream = old.partition("+")[0]  # A local rebuild has a suffix that the programs do not show.
+    module.write_text(module.read_text().replace(f'"{upstream}"', f'"{version}"'))
     (trial,) = tree.rglob("node1.toml")
     trial.write_text(f"# Of version {version}.\n{trial.read_text()}")
     built = directory / f"raftd_{version}.deb"

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 from raftd import __version__
 from tests.package.conftest import MEMBERS, NEXT_VERSION
 from tests.package.machine import Machine
@@ -118,6 +121,29 @@ def test_the_package_has_no_tls_library_of_its_own(host: Machine) -> None:
     )
     found = host.out("python3", "-I", "-B", "-c", script)
     assert found == "none"
+
+
+def test_the_package_lists_exactly_the_libraries_that_it_bundles(host: Machine) -> None:
+    lines = host.out("grep", "-v", "^#", "/usr/share/raftd/bundled-libraries.txt").splitlines()
+    rows = [line.split(maxsplit=2) for line in lines]
+    listed = {name: version for name, version, _ in rows}
+    script = (
+        "import sys; sys.path.insert(0, '/usr/lib/raftd'); from pynng import ffi, lib;"
+        " print(ffi.string(lib.nng_version()).decode())"
+    )
+    assert listed.pop("nng") == host.out("python3", "-I", "-B", "-c", script)
+    lock = (Path(__file__).parents[2] / "packaging/requirements.txt").read_text()
+    assert listed.items() <= set(re.findall(r"^(\S+)==(\S+)", lock, re.MULTILINE))
+
+    def libraries(pattern: str) -> set[str]:
+        """Return the libraries that have an installed file whose name matches `pattern`."""
+        paths = host.sh(f"cd /usr/lib/raftd; find * -name '{pattern}'").splitlines()
+        modules = {path.partition("/")[0].removesuffix(".py") for path in paths}
+        names = {"attr": "attrs", "google": "protobuf"}
+        return {names.get(each, each.replace("_", "-")) for each in modules - {"raftd", "raftctl"}}
+
+    assert listed.keys() == libraries("*.py")
+    assert {name for name, _, kind in rows if "C extension" in kind} == libraries("*.so")
 
 
 def test_everything_is_compiled_so_that_commands_start_at_once(host: Machine) -> None:
