@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb test-system test-system-all test-chaos test-fence test-model lock clean
+.PHONY: help demo test test-short test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -33,6 +33,8 @@ help:
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
 	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root); ONLY=, MINUTES='
 	@echo 'make deb     the Debian packages, in dist/'
+	@echo 'make release   packages, wheel, source archive and checksums, in dist/release; with'
+	@echo '             KEY=FINGERPRINT also a signed apt repository; REPOSITORY=DIR extends one'
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
@@ -116,8 +118,8 @@ deb:
 	PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 packaging/carry.py fetch
 	rm -rf build/deb
 	mkdir -p build/deb/raftd dist
-	cp -r LICENSE README.md CHANGELOG.md pyproject.toml debian docs etc packaging raftctl raftd \
-		build/deb/raftd
+	cp -r LICENSE README.md CHANGELOG.md SECURITY.md pyproject.toml debian docs etc packaging \
+		raftctl raftd build/deb/raftd
 	find build/deb -name __pycache__ -prune -exec rm -r {} +
 	cd build/deb/raftd && PATH=/usr/sbin:/usr/bin:/sbin:/bin DEB_BUILD_OPTIONS="terse $$DEB_BUILD_OPTIONS" \
 		dpkg-buildpackage -b -us -uc
@@ -126,6 +128,19 @@ deb:
 	rm -rf build/deb
 	@if command -v lintian >/dev/null; then set -x; lintian --fail-on warning dist/raftd_*.changes; fi
 	@ls -l dist/*.deb
+
+# See docs/releasing.md. `make --assume-old=deb release` uses the packages that are already in dist/.
+RELEASE_OPTIONS = $(if $(KEY),--key '$(KEY)') $(if $(REPOSITORY),--repository '$(REPOSITORY)')
+release: release-check deb $(VENV)/run.stamp
+	@$(BIN)/python packaging/release.py build $(RELEASE_OPTIONS)
+
+release-check:
+	@$(or $(PYTHON),python3) packaging/release.py check $(RELEASE_OPTIONS)
+
+# The checks must pass before the long build starts, also with `make -j`.
+ifneq ($(filter release,$(MAKECMDGOALS)),)
+deb: | release-check
+endif
 
 # Debian systems booted with systemd-nspawn, as root; where that cannot be, skipped with the reason.
 test-system: deb $(VENV)/dev.stamp

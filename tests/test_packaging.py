@@ -178,7 +178,7 @@ def test_the_bootstrap_knows_the_locked_pip(bootstrap: Any) -> None:
     "target",
     [
         *("help", "demo", "test", "check", "fix", "bench", "bench-growth", "deb", "test-system"),
-        *("lock", "clean"),
+        *("release", "lock", "clean"),
     ],
 )
 def test_make_has_each_target(target: str) -> None:
@@ -189,7 +189,7 @@ def test_make_has_each_target(target: str) -> None:
 
 def test_the_debian_package_has_the_version_of_the_programs() -> None:
     first = (ROOT / "debian" / "changelog").read_text().partition("\n")[0]
-    assert first.startswith(f"raftd ({raftd.__version__}) ")
+    assert re.match(rf"raftd \({re.escape(raftd.__version__)}(\+local\d+)?\) ", first)
 
 
 def test_systemd_does_not_restart_a_node_if_that_cannot_help() -> None:
