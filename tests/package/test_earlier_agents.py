@@ -10,7 +10,7 @@ import pytest
 
 from tests.package import debian
 from tests.package.hosts import Hosts
-from tests.package.test_elect import ELECT, STUBBORN, enable, turns
+from tests.package.elected import ELECT, STUBBORN, enable, turns
 
 EARLIER = os.environ.get("RAFTD_EARLIER_PACKAGE", "")
 ADDRESS = "raftd-address@192.0.2.10-24.service"

@@ -12,9 +12,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from tests.package import debian
+from tests.package.elected import moves_from
 from tests.package.hosts import ADDRESSES, CLIENT, Hosts
 from tests.package.pages import follow, recipe
-from tests.package.test_elect import moves_from
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.package.test_elect import ELECT, enable, moves_from, turns
+from tests.package.elected import ELECT, enable, moves_from, turns
 
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
 ADDRESS = r"raftd-address@192.0.2.10-24-br\x2dlan.service"

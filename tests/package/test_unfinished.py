@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.package.test_elect import ELECT, install
+from tests.package.elected import ELECT, install
 
 JOB = "[Service]\nType=oneshot\nExecStart=/bin/sleep 1000\n"
 REBOOT = ("raftctl", "reboot", "--wait", "0")
