@@ -40,15 +40,24 @@ kv put raftd/reboot '{{"node":"node1","boot":"b","drained":false}}'; reboot --st
 locks break held --reason why
 """
 OBSERVING = """
-doctor; events; explain; explain 1; explain 99; explain none; top -n 1; metrics --file metrics.prom
+doctor; events; explain; explain 1; explain 99; explain none; top -n 1
 clients key app; clients add app app.pem --write a/ --read b/; clients; clients remove none
 clients remove app
 """
 TOKENS = """
 members token node2; members token none; members add node3 {other}; members renew; clients ca
 """
+PREFERENCES = """
+units prefer app node1 --return-after 5m; units; units prefer app none; units prefer app --none
+units forget app; kv put raftd/holders/retired.service node1; units forget retired
+units forget none
+"""
+PASSWORDS = """
+clients add login --password --write a/; clients add login --password --common-name; clients list
+clients add login --no-password; clients remove login
+"""
 LAST = "members add node2 {other} --learner; members remove node2; drain"
-VARYING = {"warnings", "problem", "leftovers", "event_loop_p99_ms"}
+VARYING = {"warnings", "problem", "leftovers", "event_loop_p99_ms", "commit_p99_ms", "fsync_p99_ms"}
 """What these hold depends on the load of the machine."""
 
 
@@ -70,10 +79,11 @@ def report(call, text):
             print(f"run {call} -> {field}")
 
 
-def raftctl(call):
+def raftctl(call, output="json"):
     out = io.TextIOWrapper(io.BytesIO())
+    sys.stdin = io.TextIOWrapper(io.BytesIO(b"a password\n"))  # for `clients add --password`
     with redirect_stdout(out), redirect_stderr(io.TextIOWrapper(io.BytesIO())):
-        status = main(["-o", "json", "--timeout", "30", *shlex.split(call)])
+        status = main(["-o", output, "--timeout", "30", *shlex.split(call)])
     return int(status), out.buffer.getvalue()
 
 
@@ -101,16 +111,31 @@ def whole(call):
         print(f"run {call} -> status {running.wait()}")
 
 
+def metrics(output):
+    """Return all metrics, or nothing if the tree has none.
+
+    A node leaves out those about the store if it needs more than a second, as in a stall."""
+    for _ in range(30):
+        status, text = raftctl("metrics", output)
+        if status != 0 or b"raftd_leases" in text:
+            break
+    return text.decode() if status == 0 else ""
+
+
+def report_metrics():
+    """Print the type and the labels of each metric."""
+    report("raftctl metrics", metrics("json"))
+    for line in metrics("table").splitlines():
+        if line.startswith("# TYPE"):
+            print(f"metric {line.removeprefix('# TYPE ')}")
+        elif not line.startswith("#"):
+            for label in re.findall(r'[{,](\w+)="', line):
+                print(f"metric {line.partition('{')[0]} label {label}")
+
+
 def hosts():
     whole("raftctl --timeout 30 once ended --every 1h -- false")
     run(OBSERVING)
-    if Path("metrics.prom").exists():
-        for line in Path("metrics.prom").read_text().splitlines():
-            if line.startswith("# TYPE"):
-                print(f"metric {line.removeprefix('# TYPE ')}")
-            elif not line.startswith("#"):
-                for label in re.findall(r'[{,](\w+)="', line):
-                    print(f"metric {line.partition('{')[0]} label {label}")
     with process("raftctl --timeout 30 -o json kv watch a --from 1") as watch:
         report("raftctl kv watch", watch.stdout.readline())
     with import_module("raftd.client").Client(timeout=30) as client, client.lease(600) as lease:
@@ -118,6 +143,8 @@ def hosts():
         client.put(f"raftd/units/app.service/{lease.id:x}", "runs", lease=lease)
         whole("raftctl --timeout 30 lock --wait 0 held -- true")
         run(HOSTS, token=token)
+        run(PREFERENCES)
+        report_metrics()
 
 
 def address(stack):
@@ -139,7 +166,7 @@ def raftd(call, *words, text=""):
     return answer
 
 
-def tokens(stack):
+def tokens(stack, has_passwords):
     """A second cluster, whose members have their own keys."""
     top = Path.cwd()
     own, second, third, etcd = (address(stack).removeprefix("tcp://") for _ in range(4))
@@ -154,6 +181,8 @@ def tokens(stack):
             assert node.poll() is None
             time.sleep(0.1)
         raftd("join", text=json.loads(raftctl("members token node2")[1])["token"])
+        if has_passwords:
+            run(PASSWORDS)
         run(TOKENS, other=third)
 
 
@@ -170,6 +199,7 @@ def with_systemctl():
 def observe(stack):
     has_locks = Path("raftctl/commands/lock.py").exists()
     has_tokens = Path("raftd/setup/join.py").exists()
+    has_passwords = Path("raftd/api/logins.py").exists()
     top = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftd-test-"))
     os.chdir(top)
     os.environ["RAFTD_SOCKET"] = f"{top}/socket"
@@ -191,7 +221,7 @@ def observe(stack):
         run("drain --force")
     whole("raftd inspect data --json")
     if has_tokens:
-        tokens(stack)
+        tokens(stack, has_passwords)
 
 
 if __name__ == "__main__":
