@@ -10,7 +10,7 @@ import subprocess
 from contextlib import ExitStack
 
 from tests.system.waiting import wait_until
-from tests.upgrade.releases import python, run
+from tests.upgrade.releases import python, raftctl
 
 _SYSTEMCTL = r"""#!/bin/sh
 link=/run/systemd/units/invocation:app.service
@@ -32,15 +32,16 @@ _OWN_DIRECTORIES = (
     *("setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--mount", "sh", "-ec"),
     *('mount -n --bind run /run; mount -n --bind etc /etc; exec "$@"', "sh"),
 )
-_SETTINGS = 'ttl = "60s"\n'
+TTL_S = 60
 """So the service outlasts the restart of a node on a busy machine."""
 
 
 class Agents(ExitStack):
-    """All processes are killed at the end of `with`."""
+    """All processes are killed at the end of `with`. A `fenced` set also needs `Fencing`."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, *, fenced=False):
         super().__init__()
+        settings = f'ttl = "{TTL_S}s"\n' + ("fence = true\n" if fenced else "")
         self._cluster = cluster
         self._processes = {}
         self._place = cluster.directory / "systemd"
@@ -51,7 +52,7 @@ class Agents(ExitStack):
         for node in cluster:
             for each in ("run/raftd-elect", "run/systemd/units", "etc/raftd/units"):
                 (node.directory / each).mkdir(parents=True, exist_ok=True)
-            (node.directory / "etc/raftd/units/app.toml").write_text(_SETTINGS)
+            (node.directory / "etc/raftd/units/app.toml").write_text(settings)
             (node.directory / "etc/raftd/units/app.toml").chmod(0o644)
 
     @property
@@ -95,7 +96,7 @@ class Agents(ExitStack):
         def are_shown():
             assert all(each.poll() is None for each in self._processes.values())
             node = self._cluster.running[0]
-            shown = run(release, node, "raftctl", "-o", "json", "--timeout", "60", "units")
+            shown = raftctl(release, node, "-o json units")
             hosts = [unit := json.loads(shown), *unit["standbys"]] if shown else []
             return states.items() <= {(each["node"], each["state"]) for each in hosts}
 

@@ -9,24 +9,30 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from raftctl.exit_codes import ExitCode
 from raftd.state_machine import features
 from tests.system.node import REPOSITORY
+from tests.system.waiting import wait_until
+from tests.upgrade import history
+from tests.upgrade.history import FIRST, FOURTH, SECOND, THIRD
 
-FIRST, SECOND, THIRD, CURRENT = "965bcf1", "caec2c7", "7e25d16", "current"
-LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, CURRENT: features.SUPPORTED}
+CURRENT = "current"
+LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, FOURTH: 3, CURRENT: features.SUPPORTED}
 """The feature level that each supports."""
+INTERRUPTED = (ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN)
+"""The exit statuses of a raftctl command that an election has interrupted."""
+NOT_NOW = (*INTERRUPTED, ExitCode.FAILED, ExitCode.REFUSED)
+"""Those of a command that also needs other members to respond in time, such as a transfer."""
 
 
 @cache
 def source(release):
+    """Return the directory with the code of a release. Without it, the test is skipped."""
     if release == CURRENT:
         return REPOSITORY
-    command = ["git", "-C", REPOSITORY, "archive", release, "raftd", "raftctl", "etc"]
-    archive = subprocess.run(command, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this needs the whole git history: {archive.stderr.decode()}"
     place = Path(tempfile.mkdtemp(prefix=f"raftd-{release}-"))
     atexit.register(shutil.rmtree, place)
-    subprocess.run(["tar", "-x", "-C", place], input=archive.stdout, check=True)
+    history.extract(release, place, "raftd", "raftctl", "etc")
     return place
 
 
@@ -53,7 +59,27 @@ def run(release, node, program, *words, status=0):
 
 
 def run_python(release, node, *words, text="", status=0):
-    command = python(release, node, *words)
-    done = subprocess.run(**command, input=text, capture_output=True, timeout=120, check=False)
+    done = attempt(release, node, *words, text=text)
     assert done.returncode == status, (words, done.returncode, done.stderr)
     return done.stdout
+
+
+def attempt(release, node, *words, text=""):
+    """Run Python once with these arguments, and return the completed process."""
+    command = python(release, node, *words)
+    return subprocess.run(**command, input=text, capture_output=True, timeout=120, check=False)
+
+
+def raftctl(release, node, words, *, text="", repeat_on=INTERRUPTED):
+    """Run an idempotent raftctl command until it succeeds, and return its output.
+
+    Any exit status that is not in `repeat_on` fails the test immediately."""
+
+    def succeeds():
+        done = attempt(release, node, "-m", "raftctl", "--timeout", "60", *words.split(), text=text)
+        assert done.returncode in {0, *repeat_on}, (words, done.returncode, done.stderr)
+        if done.returncode != 0:
+            print(f"repeating `raftctl {words}` on {node.name}: {done.stderr}")
+        return done.returncode == 0 and done
+
+    return wait_until(succeeds, f"`raftctl {words}` succeeds on {node.name}").stdout

@@ -4,27 +4,48 @@ Each scenario leaves its cluster stopped, and returns the keys that its clients 
 """
 
 import hashlib
+import itertools
 import re
 import shutil
+import tarfile
+import time
 import tomllib
 from base64 import b64decode, b64encode
 
+from tests.etcd.clients import with_ports
 from tests.system import members
 from tests.system.client import CallError
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import Cluster, free_port
 from tests.system.node import Node
 from tests.system.waiting import wait_until
-from tests.upgrade import site
+from tests.upgrade import passwords, site
 from tests.upgrade.agents import Agents
-from tests.upgrade.releases import FIRST, SECOND, THIRD, install, run
+from tests.upgrade.elections import despite_elections
+from tests.upgrade.fencing import Fencing
+from tests.upgrade.releases import (
+    FIRST,
+    FOURTH,
+    LEVELS,
+    SECOND,
+    THIRD,
+    install,
+    raftctl,
+    run,
+    source,
+)
 
 KEYS = [b"key%d" % number for number in range(12)] + [b"\0\xff\n", "größe".encode(), b"k" * 4096]
 NEVER = 86_400_000
 
 
 def cluster_of(release, size, **settings):
-    usual = {**CALM, "log": "info", "check_interval_ms": 200, "limits": {"segment_bytes": 1052672}}
+    """Return a cluster whose nodes run this release, each with its release's default timeouts."""
+    source(release)  # If this skips the test, there is no directory to clean up yet.
+    usual = {"log": "info", "check_interval_ms": 200, "limits": {"segment_bytes": 1052672}}
     cluster = Cluster(size, **usual | settings)
+    for node in cluster:
+        for name in ("election_timeout_ms", "heartbeat_interval_ms"):
+            node.settings.pop(name, None)
     install(release, *cluster)
     return cluster
 
@@ -37,7 +58,7 @@ def keys_of(node, *, stale=False):
     found, after = [], {}
     with node.client() as client:
         while True:
-            page = client.call("KV.Range", stale=stale, **after)
+            page = despite_elections(client.call, "KV.Range", stale=stale, **after)
             for item in page["items"]:
                 revision = item.get("modified") or item["revision"]
                 found.append(row(b64decode(item["key"]), b64decode(item["value"]), revision))
@@ -50,7 +71,7 @@ def call(client, method, **parameters):
     """Failed comparisons and invalid commands are in the log, too."""
     encoded = {k: b64encode(v).decode() for k, v in parameters.items() if isinstance(v, bytes)}
     try:
-        return client.call(method, **parameters | encoded)
+        return despite_elections(client.call, method, **parameters | encoded)
     except CallError as error:
         if error.name not in {"CompareFailed", "Invalid"}:
             raise
@@ -81,14 +102,15 @@ def write(release, node, random, rounds=12):
 
 
 def log_tail(release, node, count):
-    everything = [] if release == FIRST else ["--all"]
-    return run(release, node, "raftctl", "log", "tail", "-n", count, *everything)
+    everything = "" if release == FIRST else "--all"
+    return raftctl(release, node, f"log tail -n {count} {everything}")
 
 
 def wait_for_level(release, node):
     def has_risen():
-        if release == THIRD:  # a restored state keeps its level, so the log may not show it
-            return re.search(r"_feature_level\S* 2", run(release, node, "raftctl", "metrics"))
+        if LEVELS[release] > 1:  # a restored state keeps its level, so the log may not show it
+            metrics = raftctl(release, node, "metrics")
+            return re.search(rf"_feature_level\S* {LEVELS[release]}", metrics)
         return "feature level" in log_tail(release, node, 1000)
 
     wait_until(has_risen, "checks are used")
@@ -164,6 +186,33 @@ def joined(release, cluster, random):
     return {"keys": keys, "settings": settings}
 
 
+def serving(release, cluster, random):
+    """Three hosts whose processes are all killed while node1 runs a fenced service. The service
+    prefers node1 and then node3, and a client with a password has a valid token. Only node2 has a
+    snapshot. hosts.tar has /run and /etc of each host."""
+    for node in with_ports(cluster):
+        node.settings["etcd"]["plaintext_needs_login"] = True
+    first, second, _ = cluster.start()
+    wait_for_level(release, first)
+    logged_in_at = time.time()
+    token = passwords.admit(release, first)
+    with Agents(cluster, fenced=True) as agents, Fencing(cluster) as fencing:
+        for node in cluster:
+            fencing.start(release, node)
+        agents.start_all(release)
+        raftctl(release, first, "units prefer app node1 node3 --return-after 5m")
+        raftctl(release, second, "snapshot take")
+        write(release, first, random)
+        wait_for_check(release, first)
+        keys = keys_of(first)
+        cluster.kill_all()
+    with tarfile.open(cluster.directory / "hosts.tar", "w") as archive:
+        for node, top in itertools.product(cluster, ("run", "etc")):
+            archive.add(node.directory / top, f"host-{node.name}/{top}")
+    seen = {"token": token, "logged_in_at": logged_in_at, "deadline": fencing.deadline(first)}
+    return {"keys": keys, **seen}
+
+
 def restored(release, cluster, random):
     """One node that was made from a backup, and has had more writes."""
     node = cluster["node1"]
@@ -222,10 +271,11 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND, THIRD)),
-        (1, restored, (FIRST, SECOND, THIRD)),
-        (1, young, (FIRST, SECOND, THIRD)),
-        (3, joined, (THIRD,)),
+        (3, uneven, (FIRST, SECOND, THIRD, FOURTH)),
+        (1, restored, (FIRST, SECOND, THIRD, FOURTH)),
+        (1, young, (FIRST, SECOND, THIRD, FOURTH)),
+        (3, joined, (THIRD, FOURTH)),
+        (3, serving, (FOURTH,)),
         (3, skipped, (SECOND,)),
         (1, refused, (SECOND,)),
         (1, returned, (FIRST,)),

@@ -7,21 +7,38 @@ import json
 import ssl
 import tomllib
 
-from tests.etcd.clients import Json, b64, url_of
+from tests.etcd.clients import Json, Refusal, b64, url_of
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
-from tests.upgrade.releases import run, run_python
+from tests.upgrade.elections import despite_elections
+from tests.upgrade.releases import raftctl, run_python
 
 LEASE = 4711
 """The client has chosen this id. The key /app/leased belongs to it."""
 DAY_S = 86_400
 DENIED = 7, "etcdserver: permission denied"
+_LEASE_EXISTS = 9, "etcdserver: lease already exists"
 _RAFTD = """
 import pathlib, raftd.cli, raftd.config.places
 raftd.config.places.configuration_directory = pathlib.Path.cwd
 raftd.cli.cli()
 """
 _MADE_BY_SET_UP = ("members", "advertise", "listen", "cluster", "allow_plaintext")
+
+
+class Patient(Json):
+    """A client of the etcd port that repeats calls which an election has interrupted."""
+
+    def __init__(self, url, context=None, token=None):
+        super().__init__(url, context)
+        if token is not None:
+            self._headers["Authorization"] = token
+
+    def call(self, method, **request):
+        return despite_elections(super().call, method, **request)
+
+    def keep_alive(self, lease):
+        return despite_elections(lambda: next(self.stream("LeaseKeepAlive", {"ID": lease})))
 
 
 def form(release, cluster):
@@ -47,7 +64,8 @@ def set_up(release, node, *words, text=""):
     """Run a command of raftd that completes the node's settings."""
     for name in _MADE_BY_SET_UP:
         node.settings.pop(name, None)
-    node.settings["etcd"] = {"listen": f"https://127.0.0.1:{free_port()}"}
+    port = {"listen": f"https://127.0.0.1:{free_port()}"}
+    node.settings["etcd"] = node.settings.get("etcd", {}) | port
     node.config = node.directory / f"{node.name}.toml"
     node.write_config()
     output = run_python(release, node, "-c", _RAFTD, *words, text=text)
@@ -58,27 +76,28 @@ def set_up(release, node, *words, text=""):
 def admit_client(release, cluster):
     node = cluster["node1"]
 
-    def raftctl(words):
-        return run(release, node, "raftctl", "--timeout", "60", *words.split())
-
     def has_all_authorities():
-        (cluster.directory / "nodes.pem").write_text(text := raftctl("clients ca"))
+        (cluster.directory / "nodes.pem").write_text(text := raftctl(release, node, "clients ca"))
         return text.count("-BEGIN") == len(cluster.nodes)
 
-    raftctl("clients key app")
-    raftctl("clients add app app.pem --write /app/")
+    raftctl(release, node, "clients key app")
+    raftctl(release, node, "clients add app app.pem --write /app/")
     for name in ("app.pem", "app.key"):
         (node.directory / name).rename(cluster.directory / name)
     wait_until(has_all_authorities, "all nodes have published their ports")
     with client(cluster.directory, url_of(node)) as app:
-        app.call("LeaseGrant", ID=LEASE, TTL=DAY_S)
+        try:
+            app.call("LeaseGrant", ID=LEASE, TTL=DAY_S)
+        except Refusal as refusal:
+            if refusal.args != _LEASE_EXISTS:  # An interrupted attempt may have granted it.
+                raise
         app.call("Put", key=b"/app/leased", value=b"kept", lease=LEASE)
 
 
 def client(directory, url):
     context = ssl.create_default_context(cafile=f"{directory}/nodes.pem")
     context.load_cert_chain(f"{directory}/app.pem", f"{directory}/app.key")
-    return Json(url, context)
+    return Patient(url, context)
 
 
 def check_client(directory, url):
@@ -88,7 +107,7 @@ def check_client(directory, url):
         assert (item["value"], item["lease"]) == (b64(b"kept"), str(LEASE))
         lease = app.call("LeaseTimeToLive", ID=LEASE, keys=True)
         assert (lease["grantedTTL"], lease["keys"]) == (str(DAY_S), [item["key"]])
-        assert next(app.stream("LeaseKeepAlive", {"ID": LEASE}))["TTL"] == str(DAY_S)
+        assert app.keep_alive(LEASE)["TTL"] == str(DAY_S)
         unchanged = {"key": b"/app/leased", "target": "VALUE", "value": b"kept"}
         put = {"request_put": {"key": b"/app/plain"}}
         assert app.call("Txn", compare=[unchanged], success=[put])["succeeded"]

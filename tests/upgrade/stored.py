@@ -1,10 +1,16 @@
-"""Unpacks fixtures, and reads the keys in a state."""
+"""Unpacks fixtures, runs their nodes in virtual time, and reads the keys in a state."""
 
 import json
 import subprocess
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 
-from raftd.state_machine import database
+import trio
+
+from raftd.daemon.formats import prepare
+from raftd.node.core import NodeSettings
+from raftd.raft.state import Settings
+from raftd.state_machine import database, features
+from tests.node.cluster import Cluster, Weather, until
 from tests.upgrade.make_fixtures import FIXTURES
 from tests.upgrade.scenarios import row
 
@@ -14,6 +20,27 @@ def unpack(name, directory):
     archive = FIXTURES / f"{name}.tar.xz"
     subprocess.run(["tar", "--no-same-owner", "-xmf", archive, "-C", directory], check=True)
     return json.loads((directory / "expected.json").read_text())
+
+
+@asynccontextmanager
+async def upgraded(directory, names, level=features.SUPPORTED):
+    """Run the nodes until they have applied the same log."""
+    for name in names:
+        prepare(directory / name, name)
+    settings = NodeSettings(Settings(), check_interval=0.3, feature_level=level)
+    async with trio.open_nursery() as nursery:
+        cluster = Cluster(directory, nursery, names, settings, 2 << 20, Weather())
+        # The first node comes last. So one with a snapshot leads, and has to send it.
+        await cluster.start(*names[-2:])
+        await cluster.leader()
+        for name in names[:-2]:
+            await cluster.start(name)
+        leader, hosts = await cluster.leader(), cluster.hosts.values()
+        await trio.sleep(4)
+        log = leader.node.core.state.log
+        await until(lambda: all(host.node.applied_index == log.last_index for host in hosts))
+        yield cluster
+        nursery.cancel_scope.cancel()
 
 
 def keys_in(file):

@@ -4,52 +4,27 @@ import errno
 import itertools
 import os
 import shutil
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 
 import pytest
-import trio
 from click.testing import CliRunner
 
 from raftd.cli import cli
 from raftd.daemon.formats import prepare
 from raftd.node.applying import restoring
-from raftd.node.core import NodeSettings
 from raftd.offline.migration import KEPT, KEYS
-from raftd.raft.state import Settings
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
-from tests.node.cluster import Cluster, Weather, until
-from tests.upgrade.releases import FIRST, SECOND, THIRD
+from tests.upgrade.releases import FIRST, FOURTH, SECOND, THIRD
 from tests.upgrade.scenarios import SCENARIOS
-from tests.upgrade.stored import content, keys_in, unpack
+from tests.upgrade.stored import content, keys_in, unpack, upgraded
 
-NEEDS_TLS = f"{THIRD}-joined"
+NEEDS_TLS = {f"{THIRD}-joined", f"{FOURTH}-joined"}
 """live/test_third_release.py runs these nodes."""
-
-
-@asynccontextmanager
-async def upgraded(directory, names, level=features.SUPPORTED):
-    """Run the nodes until they have applied the same log."""
-    for name in names:
-        prepare(directory / name, name)
-    settings = NodeSettings(Settings(), check_interval=0.3, feature_level=level)
-    async with trio.open_nursery() as nursery:
-        cluster = Cluster(directory, nursery, names, settings, 2 << 20, Weather())
-        # The first node comes last. So one with a snapshot leads, and has to send it.
-        await cluster.start(*names[-2:])
-        await cluster.leader()
-        for name in names[:-2]:
-            await cluster.start(name)
-        leader, hosts = await cluster.leader(), cluster.hosts.values()
-        await trio.sleep(4)
-        log = leader.node.core.state.log
-        await until(lambda: all(host.node.applied_index == log.last_index for host in hosts))
-        yield cluster
-        nursery.cancel_scope.cancel()
 
 
 def case(name, *more):
@@ -66,9 +41,10 @@ def raftd(*words):
 @pytest.mark.parametrize(
     ("name", "level"),
     [
-        *(case(name, features.SUPPORTED) for name in SCENARIOS if name != NEEDS_TLS),
+        *(case(name, features.SUPPORTED) for name in SCENARIOS if name not in NEEDS_TLS),
         (f"{FIRST}-uneven", features.CHECKS),
         (f"{THIRD}-uneven", features.RELEASE_0_2),
+        (f"{FOURTH}-serving", features.RELEASE_0_3),
     ],
 )
 async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name, level):
@@ -94,7 +70,7 @@ async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, 
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD])
+@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH])
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
     config = tmp_path / "new.toml"
