@@ -1,7 +1,10 @@
-"""`Fencing`: the real watchdog daemon of any release, for each node of a cluster with `Agents`.
+"""`Fencing`: the watchdog logic of any release, for each node of a cluster with `Agents`.
 
-The daemon uses the node's directory as its root, so it shares /run and /etc with the node's agent.
+Each daemon uses the node's directory as its root, so it shares /run and /etc with the node's agent.
 Its device is a FIFO, which records the feeds and resets nothing.
+
+The daemon is the release's `Keeper` in a loop of this module. The program of 0.3.0 mistakes a
+freeze for SIGTERM, so a stall of the machine would stop it. tests/package runs the real program.
 """
 
 import json
@@ -14,7 +17,18 @@ from contextlib import ExitStack, suppress
 from tests.system.waiting import wait_until
 from tests.upgrade.releases import python, run_python
 
-_DAEMON = "import sys; from raftctl.fence.main import main; sys.exit(main(['standin'], '.'))"
+_DAEMON = """
+import time
+from raftctl.fence.device import Device
+from raftctl.fence.files import KeeperFiles
+from raftctl.fence.keeper import TURN_S, Keeper
+
+now = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)
+keeper = Keeper(Device("standin", "."), KeeperFiles("."), now)
+while keeper.turn(must_end=False):
+    assert not keeper.late, "the watchdog would reset this host"
+    time.sleep(TURN_S)
+"""
 _READ_DEADLINES = """
 import json; from raftctl.fence.files import KeeperFiles
 print(json.dumps(KeeperFiles('copy').deadlines()))
@@ -43,6 +57,7 @@ class Fencing(ExitStack):
     def start(self, release, node):
         """Start the daemon, and wait until it is ready. One that runs there is killed first."""
         if (earlier := self._processes.get(node.name)) is not None:
+            assert earlier.poll() is None, f"the daemon on {node.name} exited"
             earlier.kill()
             earlier.wait()
         command = python(release, node, "-c", _DAEMON)
@@ -56,15 +71,12 @@ class Fencing(ExitStack):
         wait_until(lambda: state.read_text() == "ready", f"{node.name} can fence")
 
     def wait_for_feed(self, node):
-        """Wait for the next feed. The daemon must never have disarmed or starved the watchdog."""
+        """Wait for the next feed. A daemon exits if it ever has to skip one."""
 
         def read():
             assert self._processes[node.name].poll() is None, f"the daemon on {node.name} exited"
-            assert "the watchdog resets this host" not in node.log
             with suppress(BlockingIOError):
-                written = os.read(self._devices[node.name], 65536)
-                assert b"V" not in written, f"the watchdog of {node.name} was disarmed"
-                return written
+                return os.read(self._devices[node.name], 65536)
             return b""
 
         read()
