@@ -7,6 +7,7 @@ import msgspec
 from raftd.state_machine import database, features
 from raftd.state_machine.state_hash import Context
 from tests.system.waiting import wait_until
+from tests.upgrade.elections import despite_elections
 
 
 def context_of(node):
@@ -29,6 +30,6 @@ def wait_until_equal(cluster, level=features.SUPPORTED):
     cluster.wait_for_leader()
     for node in cluster:  # a node that has caught up no longer replaces the file by a snapshot
         with node.client() as client:
-            client.get("any", 60_000)
+            despite_elections(client.get, "any", 60_000)
     wait_until(lambda: all(context_of(node).level == level for node in cluster), "the level rises")
     wait_until(are_equal, "all nodes have the same hashes")

@@ -1,19 +1,21 @@
-"""A program for the library of 0.1.0. It holds a lock, writes and watches until its input ends.
+"""A program for an earlier library. It holds a lock, writes and watches until its input ends.
 
+Its arguments are the name of the lock, and the options of the lock in JSON.
 It fails if it loses the lock, or if the watch does not deliver each write once and in order.
 """
 
 import itertools
+import json
 import select
 import sys
 
 from raftd.client import CallFailed, Client
 
-name = sys.argv[1]
+name, options = sys.argv[1], json.loads(sys.argv[2])
 written, seen = [], []
 with (
     Client(timeout=60) as client,
-    client.lock(name) as lock,
+    client.lock(name, **options) as lock,
     client.watch(f"count/{name}") as watch,
 ):
     changes = iter(watch)

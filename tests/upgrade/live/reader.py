@@ -1,5 +1,6 @@
-"""A program for the modules of 0.2.0. It reads the messages that tap/ has copied to `sent`, with
-all that is nested in them, and prints their kinds. It fails at one that it does not understand."""
+"""A program for the modules of 0.2.0 or later. It reads the messages that tap/ has copied to
+`sent`, with all that is nested in them, and prints their kinds. It fails at one that it does not
+understand."""
 
 from pathlib import Path
 

@@ -4,8 +4,8 @@ from random import Random
 
 from tests.system.waiting import wait_until
 from tests.upgrade.live.checks import wait_until_equal
-from tests.upgrade.live.test_rolling import encrypted
-from tests.upgrade.releases import CURRENT, FIRST, install, run
+from tests.upgrade.live.steps import encrypted
+from tests.upgrade.releases import CURRENT, FIRST, install, raftctl
 from tests.upgrade.scenarios import (
     add_member,
     cluster_of,
@@ -36,7 +36,7 @@ def test_a_mixed_cluster_refuses_and_loses_nothing():
         second.wait_for_log("version 2 of the peer protocol")
         cluster.wait_for_leader([second, third])
         write(FIRST, second, Random(2))
-        run(FIRST, second, "raftctl", "snapshot", "take")
+        raftctl(FIRST, second, "snapshot take")
         keys = keys_of(third)
         upgrade(second)
         cluster.wait_for_leader([first, second])

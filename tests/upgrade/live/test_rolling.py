@@ -2,58 +2,54 @@
 
 import json
 import subprocess
-from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from raftd.storage import document
-from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
+from tests.upgrade.elections import despite_elections
 from tests.upgrade.live.checks import context_of, has_new_level, wait_until_equal
-from tests.upgrade.releases import CURRENT, LEVELS, SECOND, THIRD, install, python, run
-from tests.upgrade.scenarios import cluster_of, write
+from tests.upgrade.live.steps import encrypted, restart, transfer_leadership
+from tests.upgrade.releases import (
+    CURRENT,
+    FOURTH,
+    LEVELS,
+    NOT_NOW,
+    SECOND,
+    THIRD,
+    install,
+    python,
+    raftctl,
+    run,
+)
+from tests.upgrade.scenarios import cluster_of, keys_of, write
 from tests.upgrade.stored import content
 
 PROGRAM = Path(__file__).with_name("program.py")
-
-
-@contextmanager
-def encrypted(release):
-    """Three nodes with the certificates that this release makes."""
-    addresses = {f"node{n}": f"tls+tcp://127.0.0.1:{free_port()}" for n in (1, 2, 3)}
-    with cluster_of(release, 3, addresses=addresses) as cluster:
-        place = cluster.directory / "tls"
-        run(release, cluster["node1"], "raftd", "certificates", "--directory", place, *addresses)
-        for node in cluster:
-            (node.directory / "tls").symlink_to(place)
-        yield cluster.start()
-
-
-def restart(cluster, node, release):
-    node.stop()
-    install(release, node)
-    cluster.start()
+LOCK_OPTIONS = {SECOND: {"reserve": 1}, FOURTH: {"ttl": 60}}
+"""The lock must outlast a restart of its node on a slow machine. 0.1.0 has a fixed TTL."""
 
 
 def wait_for_writes(cluster, programs):
     def count(name):
         assert programs[name].poll() is None, f"the program on {name} has failed"
         with cluster[name].client() as client:
-            return int(client.get(f"count/{name}", 30_000) or 0)
+            return int(despite_elections(client.get, f"count/{name}", 30_000) or 0)
 
     before = {name: count(name) for name in programs}
     wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
 
 
-def test_host_by_host_with_writes_a_watch_and_a_lock():
-    with encrypted(SECOND) as cluster:
+@pytest.mark.parametrize("earlier", [SECOND, FOURTH])
+def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
+    with encrypted(earlier) as cluster:
         first, second, third = cluster
-        programs = {}
+        programs, options = {}, json.dumps(LOCK_OPTIONS[earlier])
         for node in cluster:
             program = subprocess.Popen(
-                **python(SECOND, node, PROGRAM, node.name), stdin=subprocess.PIPE
+                **python(earlier, node, PROGRAM, node.name, options), stdin=subprocess.PIPE
             )
             programs[node.name] = cluster.belongings.enter_context(program)
             cluster.belongings.callback(program.kill)
@@ -61,16 +57,16 @@ def test_host_by_host_with_writes_a_watch_and_a_lock():
         for node, release in (
             (first, CURRENT),
             (second, CURRENT),
-            (first, SECOND),
+            (first, earlier),
             (first, CURRENT),
         ):
             restart(cluster, node, release)
             wait_for_writes(cluster, programs)
-            run(SECOND, node, "raftctl", "leader", "transfer", node.name, "--timeout", "30")
+            transfer_leadership(earlier, node)
             wait_for_writes(cluster, programs)
-            run(SECOND, node, "raftctl", "snapshot", "take")
-            assert context_of(node).level <= LEVELS[SECOND]
-        run(SECOND, third, "raftctl", "reseed", "--timeout", "30")  # from a newer leader's snapshot
+            raftctl(earlier, node, "snapshot take")
+            assert context_of(node).level <= LEVELS[earlier]
+        raftctl(earlier, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
         restart(cluster, third, CURRENT)
         wait_until(lambda: all(map(has_new_level, cluster)), "the level rises")
         wait_for_writes(cluster, programs)
@@ -81,7 +77,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock():
         assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD])
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
 def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
     with cluster_of(CURRENT, 3) as cluster:
@@ -96,19 +92,24 @@ def test_both_releases_compute_the_same_hashes(release):
         wait_until_equal(cluster, level=LEVELS[release])
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD])
-def test_after_the_level_has_risen_the_earlier_release_refuses_the_directory(release):
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
+def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
     with cluster_of(CURRENT, 1).start() as cluster:
         (node,) = cluster
         cluster.wait_until_writable(node)
         wait_until(lambda: has_new_level(node), "the level rises")
+        keys = keys_of(node)
         node.kill()
         before = content(node.data)
         install(release, node)
         node.start()
-        node.wait_for_exit(65)
-        assert f"format version {document.VERSION} is newer" in node.log
-        assert content(node.data) == before
+        if LEVELS[release] < LEVELS[CURRENT]:
+            node.wait_for_exit(65)
+            assert f"format version {document.VERSION} is newer" in node.log
+            assert content(node.data) == before
+        else:
+            cluster.wait_for_leader()
+            assert keys_of(node) == keys
 
 
 CALLS = (
@@ -118,12 +119,13 @@ CALLS = (
 )
 
 
-@pytest.mark.parametrize("earlier", [SECOND, THIRD])
+@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH])
 def test_the_earlier_raftctl_gets_the_same_fields(earlier):
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:
             for call in CALLS:
-                output = run(earlier, cluster["node1"], "raftctl", "-o", "json", *call.split())
+                words = ("-o", "json", "--timeout", "60", *call.split())
+                output = run(earlier, cluster["node1"], "raftctl", *words)
                 yield set(json.loads(output.partition("\n")[0] or "{}"))
 
     for call, before, now in zip(CALLS, list(fields(earlier)), list(fields(CURRENT)), strict=True):
