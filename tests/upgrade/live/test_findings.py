@@ -4,6 +4,7 @@ import json
 import subprocess
 
 from tests.system.waiting import wait_until
+from tests.upgrade import history
 from tests.upgrade.releases import CURRENT, SECOND, install, python
 from tests.upgrade.scenarios import cluster_of
 
@@ -18,6 +19,7 @@ def codes(node):
 
 
 def test_old_nodes_answer_and_old_jobs_are_judged():
+    history.require(SECOND)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, third = cluster
         install(SECOND, old)

@@ -9,6 +9,7 @@ import pytest
 
 from raftd.storage import document
 from tests.system.waiting import wait_until
+from tests.upgrade import history
 from tests.upgrade.elections import despite_elections
 from tests.upgrade.live.checks import context_of, has_new_level, wait_until_equal
 from tests.upgrade.live.steps import encrypted, restart, transfer_leadership
@@ -80,6 +81,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
 @pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
 def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
+    history.require(release)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
         install(release, old)
@@ -94,6 +96,7 @@ def test_both_releases_compute_the_same_hashes(release):
 
 @pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
 def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
+    history.require(release)
     with cluster_of(CURRENT, 1).start() as cluster:
         (node,) = cluster
         cluster.wait_until_writable(node)
