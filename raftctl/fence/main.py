@@ -62,7 +62,9 @@ def _keep(device: Device, files: KeeperFiles) -> None:
     while keeper.turn(must_end=must_end):
         if keeper.late != late:
             changes.put(late := keeper.late)
-        must_end |= signal.sigtimedwait(_STOP, TURN_S) is not None
+        # If the process is frozen past the timeout, sigtimedwait reports a signal that never came.
+        time.sleep(TURN_S)
+        must_end = bool(signal.sigpending() & _STOP)  # they are blocked, so they stay pending
 
 
 def _begin(keeper: Keeper) -> None:

@@ -4,14 +4,16 @@ rule under delays."""
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
 from raftctl.fence.device import TIMEOUT_S, Device, Unfit
 from raftctl.fence.files import FenceFiles, KeeperFiles
-from raftctl.fence.keeper import Keeper
+from raftctl.fence.keeper import TURN_S, Keeper
 from raftctl.margins import FENCE_S
 from raftd.client.leases import boot_time
 from tests.system.waiting import wait_until
@@ -73,5 +75,27 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
             assert b"V" not in fifo.read()
             agent.save_fence(None)
             assert (keeper.wait(), fifo.read()[-1:], agent.has_keeper()) == (0, b"V", False)
+        finally:
+            keeper.kill()
+
+
+@pytest.mark.system
+def test_a_freeze_is_not_taken_for_a_request_to_stop(top, fifo):
+    program = f"from raftctl.fence.main import main; exit(main(['dog'], {str(top)!r}))"
+
+    def is_fed():
+        assert keeper.poll() is None, "the watchdog daemon has exited"
+        return b"." in (fifo.read() or b"")
+
+    with subprocess.Popen([sys.executable, "-c", program]) as keeper:
+        try:
+            for _ in range(3):
+                for _ in range(3):
+                    wait_until(is_fed, "the watchdog is fed")
+                keeper.send_signal(signal.SIGSTOP)
+                time.sleep(2 * TURN_S)
+                keeper.send_signal(signal.SIGCONT)
+            keeper.terminate()
+            assert keeper.wait() == 0
         finally:
             keeper.kill()
