@@ -6,7 +6,7 @@ import shlex
 import subprocess
 import sys
 
-from tests.clients.programs import NEWEST, etcd_program
+from tests.clients.programs import REFERENCE, etcd_program
 
 
 def run(*command, **options):
@@ -56,6 +56,6 @@ def export(node):
     return file
 
 
-def restore_etcd(file, directory, *options, version=NEWEST):
+def restore_etcd(file, directory, *options, version=REFERENCE):
     program = etcd_program("etcdctl" if version == "3.4" else "etcdutl", version)
     run(program, "snapshot", "restore", file, f"--data-dir={directory}", *options)

@@ -2,33 +2,21 @@
 
 import os
 import subprocess
-import sys
-from contextlib import contextmanager, suppress
-from functools import lru_cache
+from contextlib import contextmanager
 
 from tests.clients.unpacking import etcd_of
 from tests.etcd.clients import Json
 from tests.system.cluster import free_port
 from tests.system.waiting import wait_until
 
-SUITES = {"3.4": "bookworm", "3.5": "trixie"}
-NEWEST = "newest"
-"""The version of etcd in Debian unstable, which has fixes that Debian 13's lacks."""
+SUITES = {"3.4": "bookworm", "3.5": os.environ.get("ETCD_SUITE", "trixie")}
+"""Stable releases of Debian, so that the result does not depend on the day of the run. To compare
+raftd with the newest etcd 3.5, set ETCD_SUITE=sid."""
+REFERENCE = "3.5"
 
 
-def etcd_program(name, version=NEWEST):
-    return (_newest_etcd() if version == NEWEST else etcd_of(SUITES[version])) / name
-
-
-@lru_cache
-def _newest_etcd():
-    """Debian 13's, if unstable's cannot be fetched, needs a newer libc, or is no longer 3.5."""
-    with suppress(OSError, subprocess.CalledProcessError):
-        programs = etcd_of("sid")
-        if b"Version: 3.5." in subprocess.check_output([programs / "etcd", "--version"]):
-            return programs
-    sys.stderr.write("Debian unstable has no etcd 3.5 that runs here; using Debian 13's\n")
-    return etcd_of(SUITES["3.5"])
+def etcd_program(name, version=REFERENCE):
+    return etcd_of(SUITES[version]) / name
 
 
 @contextmanager
@@ -42,7 +30,7 @@ def running(*command, **options):
 
 
 @contextmanager
-def real_etcd(directory, version=NEWEST, url=None):
+def real_etcd(directory, version=REFERENCE, url=None):
     """A cluster of one etcd. Yields its URL."""
     url, peer = url or f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
 

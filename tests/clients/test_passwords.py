@@ -15,7 +15,7 @@ from tests.clients.patroni import LEADS, Database
 from tests.clients.programs import etcd_program, real_etcd, running
 from tests.etcd.authority import Authority
 from tests.etcd.clients import Grpc, Json, Refusal, revision_of, url_of, with_ports
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.network import Network, require_namespaces
 
 pytestmark = pytest.mark.system
@@ -34,8 +34,11 @@ auth enable"""
 KEY = {"key": b"/service/k"}
 
 
-def answers(url):
-    """What each protocol says without a token, with a wrong one and with a right one."""
+def answers(url, *, fix_leases=False):
+    """What each protocol says without a token, with a wrong one and with a right one.
+
+    Debian 13's etcd 3.5.16 grants and renews leases without a login. etcd 3.5.30 and raftd refuse
+    that with the same error as a read. `fix_leases` puts that error in place of the old results."""
     found = []
     for kind in (Grpc, Json):
         with kind(url) as client:
@@ -45,6 +48,7 @@ def answers(url):
             for token in (None, "wrong.1", right):
                 client._metadata = [("token", token)] if token else []
                 client._headers = {"Authorization": token} if token else {}
+                first = len(found)
                 for method, request in [
                     ("Range", KEY),
                     ("Put", KEY),
@@ -62,23 +66,26 @@ def answers(url):
                     found.append(next(client.stream("LeaseKeepAlive", {"ID": 1})).get("TTL"))
                 except Refusal as refusal:
                     found.append(refusal.args)
+                if fix_leases and token != right:
+                    _, refused, status = found[first]
+                    found[first + 4], found[-1] = ("LeaseGrant", refused, status), refused
     return found
 
 
 def set_password(node, name, password):
     command = [sys.executable, "-m", "raftctl", "--socket", node.socket, "clients", "add", name]
-    moving.run(*command, "--password", input=password)
+    moving.run(*command, "--timeout=60", "--password", input=password)
 
 
 def test_a_running_etcdctl_moves_and_the_answers_are_etcds(tmp_path):
     with ExitStack() as stack:
-        cluster = stack.enter_context(with_ports(Cluster(3, **CALM)))
+        cluster = stack.enter_context(with_ports(Cluster(3)))
         url, other = (url_of(cluster[name]) for name in ("node1", "node2"))
         login = f"--endpoints={url}", "--user=app:pässword", "--dial-timeout=60s"
         with real_etcd(tmp_path / "etcd", url=url):
             for line in USERS.splitlines():
                 moving.etcdctl(url, *line.split())
-            expected = answers(url)
+            expected = answers(url, fix_leases=True)
             lease = moving.etcdctl(url, *login, "lease", "grant", "60").split()[1]
             options = {"stdout": subprocess.PIPE, "text": True, "env": {"PATH": os.environ["PATH"]}}
             etcdctl = etcd_program("etcdctl"), *login
