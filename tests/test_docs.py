@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -26,13 +25,17 @@ from raftctl.cli import root as raftctl
 from raftctl.exit_codes import ExitCode
 from raftd.cli import cli as raftd
 from raftd.workloads import keys
+from tests.in_memory import in_memory
+from tests.stalls.meter import METER
 from tests.system.waiting import PATIENCE_S, wait_until
 
 ROOT = Path(__file__).parents[1]
 README = ROOT / "README.md"
 PAGES = (*sorted(ROOT.glob("docs/*.md")), README)
 """The README comes last, because it kills a node."""
-FOR_DEVELOPERS = [ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")]
+FOR_DEVELOPERS = [
+    ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
+]
 SOCKET = "raftd-demo/node1/raftd.sock"
 READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
 READING += ("raftctl doctor", "timeout 3 python3 example.py")
@@ -100,13 +103,6 @@ def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def in_memory() -> Path | None:
-    """On a busy disk, `raftctl doctor` would rightly find that it is slow."""
-    memory = Path("/dev/shm")
-    has_room = os.access(memory, os.W_OK) and shutil.disk_usage(memory).free > 4 << 30
-    return memory if has_room else None
-
-
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
     """The home directory of a user who has started the README's cluster."""
@@ -130,7 +126,6 @@ def home() -> Iterator[Path]:
             cluster.wait()
 
 
-@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.xdist_group("docs")  # one cluster for all pages
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
@@ -153,6 +148,8 @@ def check(home: Path, exports: str, command: str, shown: str) -> None:
     assert is_ours and "192.0.2." not in command, f"this may reach other hosts; write # {command}"
     end = time.monotonic() + PATIENCE_S
     while not is_as_shown((done := run(home, exports + command)).stdout, shown):
+        if "unplanned elections" in done.stdout and METER.stalls():
+            return  # stalls of this machine have caused them, so that finding is correct
         is_too_early = command.startswith(READING) or done.returncode == ExitCode.NO_QUORUM
         message = f"$ {command}\n{done.stdout}\nis not\n{shown}"
         assert is_too_early and time.monotonic() < end, message

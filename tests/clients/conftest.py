@@ -5,12 +5,12 @@ import os
 import pytest
 
 from tests.etcd.clients import with_ports
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 
 collect_ignore_glob = [] if os.environ.get("RAFTD_TEST_CLIENTS") else ["test_*.py"]
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with with_ports(Cluster(3, **CALM)) as made:
+    with with_ports(Cluster(3)) as made:
         yield made.start()

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from tests.clients.programs import etcd_program, real_etcd
 from tests.etcd.clients import with_ports
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY
 
 URL = "http://127.0.0.1:2379"
@@ -38,7 +38,7 @@ def _etcd():
 
 @contextmanager
 def _raftd():
-    with with_ports(Cluster(3, **CALM)) as cluster:
+    with with_ports(Cluster(3)) as cluster:
         cluster["node1"].settings["priority"] = 0
         cluster["node1"].settings["etcd"]["listen"] = URL
         cluster.start()

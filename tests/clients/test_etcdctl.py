@@ -11,8 +11,7 @@ import pytest
 from tests.clients import moving
 from tests.clients.programs import SUITES, etcd_program, real_etcd, running
 from tests.etcd.authority import Authority
-from tests.etcd.clients import url_of, with_ports
-from tests.etcd.test_daemon import raftctl
+from tests.etcd.clients import raftctl, url_of, with_ports
 from tests.system.cluster import Cluster
 from tests.system.waiting import wait_until
 

@@ -14,9 +14,8 @@ import pytest
 from tests.clients import moving
 from tests.clients.kubernetes import PATIENCE, VERSION, api_server, program
 from tests.clients.programs import real_etcd
-from tests.etcd.clients import url_of, with_ports
-from tests.etcd.test_daemon import raftctl
-from tests.system.cluster import CALM, Cluster
+from tests.etcd.clients import raftctl, url_of, with_ports
+from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until
 
@@ -140,7 +139,7 @@ def test_it_moves_from_etcd_and_back_without_a_restart(tmp_path):
         is_served = kube.status("GET", listing) == 200
         return is_served and [each["metadata"] for each in kube.call("GET", listing)["items"]]
 
-    with with_ports(Cluster(3, **CALM)) as cluster, ExitStack() as stack:
+    with with_ports(Cluster(3)) as cluster, ExitStack() as stack:
         url = url_of(cluster["node1"])
         with real_etcd(tmp_path / "old", url=url):
             kube = stack.enter_context(api_server(tmp_path, [url]))
@@ -162,7 +161,7 @@ def test_the_manuals_steps_with_kubeadm_and_tls(tmp_path, version):
         pytest.skip("kubeadm checks nothing unless root runs it")
     page = (REPOSITORY / "docs/kubernetes.md").read_text()
     blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
-    with with_ports(Cluster(3, **CALM)) as cluster:
+    with with_ports(Cluster(3)) as cluster:
         for node in cluster:
             node.settings["etcd"] = {"listen": url_of(node).replace("http:", "https:")}
             node.settings["etcd"] |= {"version": version} if version else {}

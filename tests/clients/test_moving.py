@@ -10,7 +10,7 @@ from raftd.state_machine.kv.queries import Item
 from tests.clients import moving
 from tests.clients.programs import SUITES, real_etcd
 from tests.etcd.clients import Grpc, b64, revision_of, url_of, with_ports
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
@@ -65,7 +65,7 @@ def test_there_and_back(tmp_path, version):
         moving.etcdctl(url, "snapshot", "save", tmp_path / "etcd.db")
     assert len(before[0]) > 500
 
-    with with_ports(Cluster(3, **CALM)) as cluster:
+    with with_ports(Cluster(3)) as cluster:
         moving.restore(cluster, tmp_path / "etcd.db", "--keep-leases")
         follower = cluster.others(cluster.start().wait_for_leader())[0]
         for node in cluster:

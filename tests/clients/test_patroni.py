@@ -37,7 +37,6 @@ class Site:
         authority = Authority(self.cluster.directory, hosts.values())
         self._tls = authority.settings()
         for node in self.cluster:
-            del node.settings["election_timeout_ms"], node.settings["heartbeat_interval_ms"]
             node.settings["etcd"] = self._tls | {"listen": f"https://{hosts[node.name]}:2379"}
             node.wrapper = network.wrapper(node.name)
         cert, key = authority.issue("patroni")

@@ -10,9 +10,9 @@ import pytest
 from raftd.api.metrics.families import HELP
 from tests.clients.programs import running
 from tests.clients.unpacking import unpacked
-from tests.etcd.test_daemon import raftctl
+from tests.etcd.clients import raftctl
 from tests.metrics.reading import get
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import Cluster, free_port
 from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until
 
@@ -76,7 +76,7 @@ def test_the_dashboard_has_data_and_two_killed_nodes_raise_an_alert(programs, tm
         return [each for each in ask("alerts")["alerts"] if each["state"] == "firing"]
 
     with (
-        Cluster(3, **CALM, log="info") as cluster,
+        Cluster(3, log="info") as cluster,
         running(
             *(programs / "prometheus", f"--web.listen-address={address}"),
             *(f"--config.file={tmp_path}/prometheus.yml", f"--storage.tsdb.path={tmp_path}/data"),

@@ -7,6 +7,8 @@ import base64
 import http.client
 import json
 import queue
+import subprocess
+import sys
 from contextlib import ExitStack, contextmanager
 from urllib.parse import urlsplit
 
@@ -167,3 +169,10 @@ def _result(line):
     if "error" in body:
         raise Refusal(body["error"]["code"], body["error"]["message"])
     return body["result"]
+
+
+def raftctl(node, words):
+    """Run raftctl, and return its standard output and error."""
+    command = [sys.executable, "-m", "raftctl", "--socket", node.socket, "--timeout", "60"]
+    done = subprocess.run([*command, *words.split()], capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr

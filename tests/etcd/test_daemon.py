@@ -14,19 +14,14 @@ import pytest
 
 from raftd.etcd.messages import pb
 from tests.etcd.authority import Authority
-from tests.etcd.clients import Grpc, Json, Refusal, b64, revision_of, url_of, with_ports
+from tests.etcd.clients import Grpc, Json, Refusal, b64, raftctl, revision_of, url_of, with_ports
 from tests.etcd.virtual import GRPC, framed
 from tests.http.wire import MiB, Streams, post
 from tests.system.cluster import STEADY, Cluster, free_port
+from tests.system.undisturbed import undisturbed
 from tests.system.waiting import wait_until
 
 pytestmark = pytest.mark.system
-
-
-def raftctl(node, words):
-    command = [sys.executable, "-m", "raftctl", "--socket", node.socket, *words.split()]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return done.stdout + done.stderr
 
 
 def is_served(client):
@@ -36,7 +31,6 @@ def is_served(client):
         return False
 
 
-@pytest.mark.long
 def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory):
     authority = Authority(tmp_path)
     app, old = authority.issue("app"), authority.issue("old")
@@ -74,7 +68,7 @@ def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory
             list(watch)
 
 
-@pytest.mark.long
+@pytest.mark.smoke
 def test_the_cluster_command_serves_a_port_for_each_node():
     first, second = free_port(), free_port()
     while second != first + 1:
@@ -101,11 +95,10 @@ def test_the_cluster_command_serves_a_port_for_each_node():
                 process.communicate()
 
 
-@pytest.mark.long
 def test_a_flood_costs_bounded_memory_and_disturbs_nobody():
     with with_ports(Cluster(3, **STEADY)) as cluster, ExitStack() as stack:
-        node = cluster.start().wait_for_leader()
-        term, rpc = node.status()["term"], stack.enter_context(Grpc(url_of(node)))
+        node = stack.enter_context(undisturbed(cluster.start()))
+        rpc = stack.enter_context(Grpc(url_of(node)))
         burst = [rpc.begin("Put", key=b"large", value=bytes(10**6)) for _ in range(80)]
         assert all(each.result() for each in burst)
 
@@ -128,7 +121,6 @@ def test_a_flood_costs_bounded_memory_and_disturbs_nobody():
             with node.client() as local:
                 local.put("local", str(turn), 30_000)
         assert rpc.call("Range", key=b"local")["kvs"][0]["value"] == b64(b"149")
-        assert node.status()["term"] == term
         peak_kib = int(
             re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]
         )

@@ -72,7 +72,6 @@ def list_of(subject, days):
     return run(f"ca -config form -cert lister.pem -keyfile ca.key -gencrl {times}")
 
 
-@pytest.mark.long
 def test_a_ca_that_ages(desk):  # noqa: F811
     authorities = issue("old", "Own", (-400, -1), "ca") + issue("ca", "Own", root="ca")
     for name, subject in [("app", None), ("revoked", "app"), ("two", "app/CN=bob")]:
@@ -123,7 +122,6 @@ def test_members_keep_using_an_expired_list(tmp_path, monkeypatch):
         credentials.load(files(tmp_path, "n2"), "n2")
 
 
-@pytest.mark.long
 def test_passwords_beside_certificates(desk, monkeypatch):  # noqa: F811
     def typed(data, words, code=0):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))

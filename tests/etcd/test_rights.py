@@ -32,10 +32,10 @@ class Desk(ExitStack):
         self._capsys = capsys
 
     def start(self, size, **etcd):
-        cluster = self.enter_context(Cluster(size, election_timeout_ms=[2000, 3000]))
+        cluster = self.enter_context(Cluster(size))
         for node in cluster:
             node.settings["etcd"] = {"listen": f"https://127.0.0.1:{free_port()}"} | etcd
-        cluster.start().wait_until_settled()
+        cluster.start()
         self.node = cluster.wait_for_leader()
         return cluster
 
@@ -130,7 +130,6 @@ def test_changes_reach_open_connections(desk):
     assert has_ended(stays)
 
 
-@pytest.mark.long
 def test_own_ca_beside_listed_certificates(desk, tmp_path):
     (tmp_path / "other").mkdir()
     own, other = Authority(tmp_path), Authority(tmp_path / "other")
@@ -165,7 +164,6 @@ def test_own_ca_beside_listed_certificates(desk, tmp_path):
     assert has_ended(watch)
 
 
-@pytest.mark.long
 def test_the_commands_explain_mistakes(desk):
     desk.start(1, listen=f"http://127.0.0.1:{free_port()}", allow_plaintext=True)
     desk.admit("app", "--write /a/ --read /b/")
@@ -198,7 +196,6 @@ def test_the_commands_explain_mistakes(desk):
     assert f"{app['fingerprints'][0][:16]}  write /a/, read /b/" in desk.ctl("clients")
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not all(map(shutil.which, ["etcdctl", "curl"])), reason="needs etcdctl, curl")
 def test_real_clients_at_a_follower(desk):
     cluster = desk.start(3)
@@ -243,7 +240,6 @@ def test_real_clients_at_a_follower(desk):
     assert desk.client("app", follower).outcome("Range", key=b"/c", serializable=True)[0] == 14
 
 
-@pytest.mark.long
 def test_a_restore_lists_the_clients_and_changes_the_authority(desk):
     (node,) = desk.start(1)
     desk.fetch_ca()

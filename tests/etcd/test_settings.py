@@ -69,7 +69,6 @@ def test_the_daemon_imports_nothing_of_the_port():
     assert not {"raftd.etcd", "raftd.http", "h11", "google.protobuf"}.intersection(modules)
 
 
-@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("removal", "remedy"),

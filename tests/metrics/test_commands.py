@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.clients.programs import running
-from tests.etcd.test_daemon import raftctl
+from tests.etcd.clients import raftctl
 from tests.metrics.reading import get, parse
 from tests.system.cluster import Cluster, free_port
 from tests.system.node import REPOSITORY
@@ -20,7 +20,6 @@ from tests.system.waiting import wait_until
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.long
 def test_the_command_prints_what_the_port_serves(tmp_path):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "raftd.prom"
     with Cluster(1, metrics={"listen": address}) as cluster:
@@ -43,6 +42,7 @@ def test_the_command_prints_what_the_port_serves(tmp_path):
     assert update["rates"]["requests_per_second"] == 0
 
 
+@pytest.mark.smoke
 def test_nothing_else_loads_the_libraries():
     code = "import sys, raftd.daemon.daemon, raftctl.commands.top; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, cwd=REPOSITORY)
@@ -76,7 +76,6 @@ def terminal(socket):
             print(tmux("capture-pane", "-p"))
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("tmux"), reason="needs tmux")
 def test_top_in_a_terminal():
     with Cluster(1) as cluster, terminal(cluster.directory / "tmux") as tmux:

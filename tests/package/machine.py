@@ -22,6 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
+from tests.stalls.cgroups import OWN_GROUP
+
 CGROUPS = Path("/sys/fs/cgroup")
 _NUMBERS = itertools.count(1)
 _PATH = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
@@ -59,7 +61,8 @@ DEADLINE_S = 60.0
 def hierarchies() -> list[Path]:
     """The control groups that systemd needs: only cgroup2, or also its own of cgroup1."""
     found = [top for top in (CGROUPS / "unified", CGROUPS / "systemd") if top.is_dir()]
-    return found or [CGROUPS]
+    unified, *others = found or [CGROUPS]
+    return [Path(os.environ.get(OWN_GROUP, unified)), *others]
 
 
 class Failed(AssertionError):

@@ -15,16 +15,15 @@ from pathlib import Path
 import pytest
 
 from raftd.client.sync import Client
-from tests.system.cluster import CALM, Cluster
-from tests.system.test_disaster import digest, raftd
+from tests.system.cluster import Cluster
+from tests.system.restoring import digest, raftd
 
 pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")
 def socket() -> Iterator[Path]:
-    """Even a single node refuses writes when a sync takes longer than its election timeout."""
-    with Cluster(1, **CALM).start() as cluster:
+    with Cluster(1).start() as cluster:
         yield cluster.wait_for_leader().socket
 
 
@@ -58,6 +57,7 @@ def write(socket: Path) -> list[str]:
         ]
 
 
+@pytest.mark.smoke
 def test_each_change_is_a_line(socket: Path) -> None:
     first, _, second, third = write(socket)
     with watching(socket, "app/", "--from", first) as run:
@@ -97,10 +97,9 @@ def test_a_command_runs_for_each_change_and_its_failure_ends_the_watch(socket: P
         assert run.wait(20) == 1
 
 
-@pytest.mark.long
 def test_no_change_is_missed_in_silence(capfd: pytest.CaptureFixture[str]) -> None:
     """After `raftd recover`, all old positions count as trimmed."""
-    with Cluster(1, **CALM).start() as cluster:
+    with Cluster(1).start() as cluster:
         node = cluster.wait_for_leader()
         first, *_ = write(node.socket)
         node.stop()

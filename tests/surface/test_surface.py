@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from tests.in_memory import in_memory
 from tests.surface import HERE, ROOT, breaks, facts, recorded
-from tests.test_docs import in_memory
 
 
 @pytest.mark.system

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from tests.certificates import make
-from tests.system.cluster import Cluster
+from tests.system.cluster import Cluster, free_port
 
 
 def issue(cluster: Cluster) -> Path:
@@ -18,3 +18,7 @@ def issue(cluster: Cluster) -> Path:
         for file in ("ca.pem", f"{node.name}.pem", f"{node.name}.key"):
             shutil.copy(place / file, node.directory / "tls" / file)
     return place
+
+
+def encrypted() -> dict[str, str]:
+    return {name: f"tls+tcp://127.0.0.1:{free_port()}" for name in ("node1", "node2", "node3")}

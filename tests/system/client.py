@@ -15,8 +15,9 @@ from typing import Any, Self
 
 from tests.history import Operation, Outcome
 
-CALL_TIMEOUT_MS = 5_000
-GRACE_S = 10.0
+CALL_TIMEOUT_MS = 30_000
+"""Long enough for a stall of the machine and the election that follows it."""
+GRACE_S = 30.0
 """The time that the daemon may need in addition to the timeout of a call."""
 _NOT_DONE = {"NoQuorum", "Busy", "TooLarge", "Refused", "Invalid"}
 

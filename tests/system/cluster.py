@@ -13,16 +13,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
+from tests.stalls.timeouts import is_timeout
 from tests.system.client import CallError, NoAnswer, NoConnection
 from tests.system.node import Node
 from tests.system.waiting import PATIENCE_S, wait_until
 
-ELECTION_TIMEOUT_MS = (300, 600)
-HEARTBEAT_INTERVAL_MS = 50
-CALM: dict[str, Any] = {"election_timeout_ms": [1000, 2000], "heartbeat_interval_ms": 50}
-"""Settings for tests that an election would disturb."""
-STEADY: dict[str, Any] = CALM | {"election_timeout_ms": [3000, 4000]}
-"""For those that rule one out for many seconds, in which a busy machine may stall."""
+STEADY: dict[str, Any] = {"election_timeout_ms": [5000, 6000]}
+"""Settings under which a leader survives a stall of 3 s. With the default timeouts, every stall of
+2 s causes an election. Use these only if the test is about what one particular leader does."""
 LOG_TAIL_LINES = 60
 KEEP = "RAFTD_TESTS_KEEP"
 """An environment variable. If it is set, the directories of clusters are kept."""
@@ -58,8 +56,6 @@ class Cluster:
                 "advertise": members[name],
                 "allow_plaintext": any(url.startswith("tcp://") for url in members.values()),
                 "cluster": label,
-                "election_timeout_ms": list(ELECTION_TIMEOUT_MS),
-                "heartbeat_interval_ms": HEARTBEAT_INTERVAL_MS,
                 "log": "debug,transport=info,varlink=info",
                 "limits": {"segment_bytes": 4 << 20, "snapshot_log_bytes": 64 << 20},
                 **settings,
@@ -78,7 +74,7 @@ class Cluster:
         traceback: TracebackType | None,
     ) -> None:
         try:
-            if error is None:
+            if error is None or is_timeout(error):  # a crash must not pass for a timeout
                 self.check_health()
         except AssertionError as failure:
             failure.add_note(self.logs())
@@ -114,12 +110,18 @@ class Cluster:
         return [node for node in self.nodes.values() if node not in but]
 
     def start(self) -> Self:
-        """Start all nodes that do not run, and wait until they have a leader that can write."""
+        """Start all nodes that do not run, and wait until they have a leader that can write. If
+        they form a new cluster of the current release, also wait until it has settled."""
+        is_new = not any(
+            (node.data / "wal").exists() or "PYTHONPATH" in node.environment for node in self
+        )
         try:
             for node in self.nodes.values():
                 if not node.running:
                     node.start()
             self.wait_for_leader()
+            if is_new:
+                self.wait_until_settled()
         except BaseException as error:
             if not self._entered:  # otherwise __exit__ adds them
                 error.add_note(self.logs())
@@ -163,7 +165,9 @@ class Cluster:
 
         wait_until(done, f"{node.name} takes a write")
 
-    def wait_until_converged(self, among: Iterable[Node] | None = None) -> None:
+    def wait_until_converged(
+        self, among: Iterable[Node] | None = None, patience: float = PATIENCE_S
+    ) -> None:
         """Wait until all nodes have applied the same index, which is also the end of their logs."""
         nodes = list(among) if among is not None else self.running
 
@@ -177,11 +181,11 @@ class Cluster:
                 seen.add((own["last_index"], own["applied_index"]))
             return len(seen) == 1 and len(set(next(iter(seen)))) == 1
 
-        wait_until(same, "all have applied the same log")
+        wait_until(same, "all have applied the same log", patience)
 
     def wait_until_settled(self) -> None:
         """Wait until all have applied the entry that raises the feature level. The leader of a new
-        cluster writes it by itself, at about the time when `start` returns."""
+        cluster writes that entry soon after its election."""
 
         def has_risen() -> bool:
             with self.running[0].client() as client:

@@ -14,6 +14,7 @@ from typing import Self
 
 from tests.history import Kind, Operation, Recorder
 from tests.linearizability import check
+from tests.stalls.timeouts import is_timeout
 from tests.system.client import Client, NoConnection
 from tests.system.cluster import Cluster
 from tests.system.node import Node
@@ -78,6 +79,10 @@ class Load:
             thread.join()
         if error is None and self._errors:
             raise self._errors[0]
+        if error is not None and is_timeout(error):
+            # The test may be repeated, and will not reach its own check of this history.
+            assert not self._errors, self._errors
+            assert_linearizable(self.recorder.operations())
 
     def wait_for_acknowledged(self, more: int) -> None:
         """Wait until `more` further operations have succeeded, so that faults hit a working

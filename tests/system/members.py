@@ -6,8 +6,10 @@ import shutil
 import tomllib
 from typing import Any
 
+from tests.history import Recorder
 from tests.system.client import CallError, NoAnswer, NoConnection
 from tests.system.cluster import Cluster, free_port
+from tests.system.load import assert_linearizable, read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
 
@@ -95,7 +97,7 @@ def members(cluster: Cluster) -> dict[str, str]:
     """Name -> voter, learner, joining or leaving, as soon as a leader says it."""
 
     def at_leader() -> dict[str, str] | None:
-        for node in cluster.running:
+        for node in [each for each in cluster.running if not each.is_paused]:
             status = node.status()
             if status is None or status["leader"] != node.name:
                 continue
@@ -109,3 +111,21 @@ def members(cluster: Cluster) -> dict[str, str]:
 def forget(cluster: Cluster, name: str) -> None:
     """Switch off the host of a removed member."""
     cluster.nodes.pop(name).kill()
+
+
+def finish(cluster: Cluster, recorder: Recorder) -> None:
+    """Check that all members have the same content, and that the clients' history is possible."""
+    cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    for node in cluster:
+        read_back(node, [f"key{number}" for number in range(4)], recorder)
+    assert_linearizable(recorder.operations())
+
+
+def wait_until_removed(node: Node) -> None:
+    wait_until(lambda: is_removed(node), f"{node.name} knows that it was removed")
+
+
+def is_removed(node: Node) -> bool:
+    status = node.status()
+    return status is not None and status["removed"] and status["role"] == "removed"

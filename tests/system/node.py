@@ -147,6 +147,15 @@ class Node:
         """Wait until the log contains `text` after the last start."""
         wait_until(lambda: text in self.log_of_this_life, f"{self.name} says {text!r}")
 
+    def wait_for_pre_votes(self, times: int) -> dict[str, Any]:
+        """Wait until it has asked for pre-votes so many more times, and return its status."""
+        goal = self.log.count("asks for pre-votes") + times
+        wait_until(
+            lambda: self.log.count("asks for pre-votes") >= goal,
+            f"{self.name} asks for pre-votes {times} more times",
+        )
+        return self.wait_until_up()
+
     def client(self, timeout: float | None = None) -> Client:
         """Open a new connection. Raises NoConnection."""
         if timeout is None:

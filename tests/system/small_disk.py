@@ -14,6 +14,14 @@ from pathlib import Path
 import pytest
 
 PAGE_BYTES = 4096
+LIMITS = {
+    "entry_bytes": 64 << 10,
+    "segment_bytes": 256 << 10,
+    "append_bytes": 64 << 10,
+    "snapshot_log_bytes": 256 << 20,
+    "history_bytes": 1 << 20,
+}
+"""With these limits, a node fits on a disk of 24 MB."""
 _CLONE_NEWNS = 0x20000  # sched.h
 
 

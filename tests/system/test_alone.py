@@ -9,7 +9,7 @@ import pytest
 
 from tests.history import Recorder
 from tests.system.client import CallError
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.members import add, change
 from tests.system.node import Node, tcp_ports
@@ -27,25 +27,24 @@ def alone() -> Cluster:
     return cluster
 
 
+@pytest.mark.smoke
 def test_a_node_that_is_alone_opens_no_port() -> None:
     with alone().start() as cluster:
         cluster.wait_until_writable(cluster["node1"], "a", "1")
         assert tcp_ports(cluster["node1"].pid) == set()
 
 
-@pytest.mark.long
 def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
     with alone() as cluster:
         node = cluster["node1"]
         node.settings["members"] = {"node1": f"tcp://127.0.0.1:{free_port()}"}
-        node.settings |= CALM  # a write that takes an election timeout is a warning, too
+        node.settings |= STEADY  # a write that takes an election timeout is a warning, too
         cluster.start()
         assert tcp_ports(node.pid) == set()
         assert node.log.count("warning") == 1
         assert "before `raftctl members add`, write tls+tcp://, or allow" in node.log
 
 
-@pytest.mark.long
 def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
     with alone().start() as one, alone().start() as other:
         assert (
@@ -54,7 +53,6 @@ def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
         )
 
 
-@pytest.mark.long
 def test_a_single_node_needs_an_address_before_another_member_is_added() -> None:
     with alone().start() as cluster:
         node = cluster["node1"]

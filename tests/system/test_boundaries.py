@@ -125,7 +125,6 @@ def call(node, method, parameters):
     return reply
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [None, 1])
 def test_no_call_ends_the_node(seed):
     dice = random.Random(seed or 0)

@@ -4,42 +4,37 @@ from __future__ import annotations
 
 import time
 
-import pytest
-
 from tests.history import Recorder
 from tests.system.clock import WallClock, require_library
 from tests.system.cluster import STEADY, Cluster
 from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.node import Node
+from tests.system.undisturbed import undisturbed
 from tests.system.waiting import wait_until
 
 DAY = 86_400
 
 
-@pytest.mark.long
 def test_jumps_of_wall_clocks_change_nothing() -> None:
     """pitfall 83: no lease, timeout or election is measured with the wall clock."""
     library = require_library()
     recorder = Recorder()
     with Cluster(3, **STEADY) as cluster:
         clocks = {node.name: WallClock(node, library) for node in cluster}
-        cluster.start()
-        leader = cluster.wait_for_leader()
-        term = leader.wait_until_up()["term"]
-        with Load(list(cluster), recorder=recorder, clients=3) as load:
+        with (
+            undisturbed(cluster.start()) as leader,
+            Load(list(cluster), recorder=recorder, clients=3) as load,
+        ):
             for offset in (DAY, -DAY, 400 * DAY, 0):
                 for name, clock in clocks.items():
                     clock.set(offset if name == leader.name else -offset)
                 _wait_for_jump(cluster, leader, -offset)  # the majority decides
                 load.wait_for_acknowledged(30)
-        status = leader.wait_until_up()
-        assert (status["role"], status["term"]) == ("leader", term)
         for node in cluster:
             read_back(node, ["key0", "key1"], recorder)
     assert_linearizable(recorder.operations())
 
 
-@pytest.mark.long
 def test_clock_of_the_daemon_does_jump() -> None:
     """libfaketime works: an entry after a jump has the new time."""
     library = require_library()

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Generator
-from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -26,7 +25,6 @@ def directory() -> Generator[Path, None, None]:
         yield Path(name)
 
 
-@pytest.mark.long
 def test_raftd_cluster_keeps_its_data_over_a_restart(directory: Path) -> None:
     """Ctrl-C stops all nodes, the next start has the data, and no process is left."""
     with _Command(directory) as command:
@@ -41,15 +39,13 @@ def test_raftd_cluster_keeps_its_data_over_a_restart(directory: Path) -> None:
     with _Command(directory) as command:
         for name in ("node1", "node2", "node3"):
             with _client(directory, name) as client:
-                assert wait_until(partial(_get, client, "a"), "a is there") == "1"
-                assert _get(client, "b") == "2"
+                assert (client.get("a"), client.get("b")) == ("1", "2")
         for name in ("node1", "node2", "node3"):
             assert f"{name}" in command.output
         command.interrupt()
         assert command.returncode == 0, command.output
 
 
-@pytest.mark.long
 def test_a_cluster_on_ports_traces_its_messages_without_their_data(directory, monkeypatch):
     monkeypatch.setenv("RAFTD_LOG", "warn,raft=trace")
     ports = [free_port() for _ in range(3)]
@@ -78,7 +74,6 @@ class _Command:
                 [
                     *(sys.executable, "-m", "raftd", "cluster", "--nodes", "3"),
                     *("--data-dir", str(directory), *options),
-                    *("--election-timeout-ms", "300", "600", "--heartbeat-interval-ms", "50"),
                 ],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -120,13 +115,6 @@ def _client(directory: Path, name: str) -> Client:
     client = wait_until(connect, f"{name} is there")
     assert client is not None
     return client
-
-
-def _get(client: Client, key: str) -> str | None:
-    try:
-        return client.get(key)
-    except CallError:
-        return None
 
 
 def _put(directory: Path, name: str, key: str, value: str) -> None:

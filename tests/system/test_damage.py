@@ -5,15 +5,11 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-import pytest
-
 from tests.history import Recorder
-from tests.system.cluster import Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.tracing import Trace, require_strace
-
-pytestmark = pytest.mark.long
 
 WRITES = "pwrite64,pwritev,pwritev2,fdatasync"
 
@@ -22,7 +18,7 @@ def test_torn_tail_is_cut_and_fetched_again() -> None:
     """pitfall 69, 72: a follower is killed before its fdatasync, and half of its write is
     missing."""
     require_strace()
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_writable(leader, "a", "1")
@@ -40,7 +36,7 @@ def test_torn_tail_is_cut_and_fetched_again() -> None:
 def test_loss_of_what_was_applied_is_refused() -> None:
     """pitfall 70: the same gap in an entry that was acknowledged and applied is not a torn
     write."""
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_writable(leader, "key", "x" * 2000)

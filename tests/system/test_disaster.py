@@ -2,46 +2,24 @@
 
 from __future__ import annotations
 
-import os
-import re
-import shlex
 import shutil
-import subprocess
-import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from raftd.client import Client, Refused
-from tests.system.cluster import CALM, Cluster
-from tests.system.node import REPOSITORY, Node
+from tests.system.cluster import Cluster
+from tests.system.node import Node
+from tests.system.restoring import (
+    contents,
+    digest,
+    first_command,
+    next_command,
+    raftd,
+    restore,
+    restore_all,
+)
 from tests.system.waiting import wait_until
-
-pytestmark = pytest.mark.system
-
-
-def raftd(*arguments: object, status: int = 0) -> str:
-    """Standard output and error of the command, which must end with `status`."""
-    done = subprocess.run(
-        [sys.executable, "-m", "raftd", *map(str, arguments)],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
-        check=False,
-    )
-    output = done.stdout + done.stderr
-    assert done.returncode == status, output
-    assert "Traceback" not in output
-    return output
-
-
-def digest(shown: str) -> str:
-    found = re.search(r"--yes (\w+)", shown)
-    assert found is not None
-    return found[1]
 
 
 def filled(cluster: Cluster, count: int = 30) -> dict[str, str]:
@@ -54,39 +32,6 @@ def filled(cluster: Cluster, count: int = 30) -> dict[str, str]:
     return written
 
 
-def contents(node: Node) -> dict[str, str]:
-    with node.client() as client:
-        return {key: value for key, (value, _) in client.items("key").items()}
-
-
-def restore(node: Node, command: Sequence[str]) -> str:
-    """Run a `raftd restore` command on a host, and return what it prints."""
-    node.write_config()
-    return raftd(*command, "--config", node.config)
-
-
-def first_command(cluster: Cluster, file: Path) -> list[str]:
-    """The command for the first host. The members have other addresses than in the backup."""
-    members = ",".join(f"{node.name}={node.settings['listen']}" for node in cluster)
-    return ["restore", str(file), "--members", members]
-
-
-def restore_all(cluster: Cluster, file: Path) -> None:
-    """Restore a backup on all hosts, as the first host says."""
-    first, *others = cluster
-    command = next_command(restore(first, first_command(cluster, file)))
-    for node in others:
-        restore(node, command)
-
-
-def next_command(printed: str) -> list[str]:
-    """The command for the other hosts, as the first host has printed it."""
-    found = re.search(r"^    raftd (restore .*)$", printed, re.MULTILINE)
-    assert found is not None, printed
-    return shlex.split(found[1])
-
-
-@pytest.mark.long
 def test_one_survivor_becomes_a_cluster_and_the_dead_stay_out() -> None:
     with Cluster(3).start() as cluster:
         written = filled(cluster)
@@ -116,7 +61,6 @@ def test_one_survivor_becomes_a_cluster_and_the_dead_stay_out() -> None:
         assert [member["name"] for member in status["members"]] == [survivor.name]
 
 
-@pytest.mark.long
 def test_a_backup_of_the_last_disk_becomes_a_whole_cluster(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with Cluster(3).start() as old:
@@ -135,7 +79,6 @@ def test_a_backup_of_the_last_disk_becomes_a_whole_cluster(tmp_path: Path) -> No
         assert contents(new["node3"]).items() >= written.items()
 
 
-@pytest.mark.long
 def test_a_host_that_was_restored_with_another_first_index_is_refused(tmp_path: Path) -> None:
     """Two people restore hosts at the same time, and both begin without --first-index."""
     file = tmp_path / "backup"
@@ -144,7 +87,7 @@ def test_a_host_that_was_restored_with_another_first_index_is_refused(tmp_path: 
         last = old["node1"].wait_until_up()["members"][0]["last_index"]
         old.kill_all()
         raftd("recover", old["node1"].data, "--to", file)
-    with Cluster(3, **CALM) as new:
+    with Cluster(3) as new:
         one, two, wrong = new
         command = next_command(restore(one, first_command(new, file)))
         restore(two, command)
@@ -173,7 +116,6 @@ def problem(asked: Node, about: Node) -> str:
     return next(str(each.get("problem")) for each in members if each["name"] == about.name)
 
 
-@pytest.mark.long
 def test_a_damaged_last_disk_is_repaired_and_then_recovered() -> None:
     """pitfall 70: a log that a repair has shortened never returns as a member."""
     with Cluster(3).start() as cluster:

@@ -11,7 +11,7 @@ from raftd.raft.messages import AppendEntriesResponse, RequestVoteRequest, Reque
 from raftd.wire import codec
 from tests.history import Recorder
 from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.load import read_back
 from tests.system.tracing import Call, Trace, require_strace
 
@@ -38,12 +38,11 @@ def test_write_is_answered_after_its_sync() -> None:
             assert synced < answer.begun, f"answer {number} left before its entry was durable"
 
 
-@pytest.mark.long
 def test_follower_acknowledges_after_its_sync() -> None:
     """pitfall 2, 38: an AppendEntries response confirms only entries whose fdatasync has
     returned."""
     require_strace()
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         with Trace(follower, f"{WRITES},{SENDS}", SLOW_DISK) as trace:
@@ -62,11 +61,10 @@ def test_follower_acknowledges_after_its_sync() -> None:
             assert synced < first.begun, f"entry {revision} was acknowledged before it was durable"
 
 
-@pytest.mark.long
 def test_vote_is_durable_before_it_is_given() -> None:
     """pitfall 2, 3, 5: this includes a candidate's vote for itself."""
     require_strace()
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         node = cluster.others(leader)[0]
         term = node.wait_until_up()["term"]
@@ -88,11 +86,10 @@ def test_vote_is_durable_before_it_is_given() -> None:
             assert synced < call.begun, f"{vote} left before it was durable"
 
 
-@pytest.mark.long
 def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
     """pitfall 65, 34: EIO happens once, and the next fdatasync would succeed."""
     require_strace()
-    with Cluster(3).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         cluster.wait_until_writable(leader, "before", "1")
         cluster.wait_until_settled()
@@ -116,7 +113,6 @@ def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
             assert read_back(node, ["before"], Recorder()) == {"before": "1"}
 
 
-@pytest.mark.long
 def test_failed_write_ends_the_process() -> None:
     """pitfall 65: this is also true for a write, and on a follower. The other nodes continue."""
     require_strace()
@@ -132,7 +128,6 @@ def test_failed_write_ends_the_process() -> None:
         assert read_back(follower, ["a"], Recorder()) == {"a": "2"}
 
 
-@pytest.mark.long
 def test_interrupted_write_is_done_again() -> None:
     """pitfall 75: EINTR is not an error."""
     require_strace()

@@ -7,21 +7,17 @@ import subprocess
 import sys
 from contextlib import suppress
 
-import pytest
-
 from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import CALM, Cluster
-from tests.system.small_disk import fill, mounted
-from tests.system.test_full_disk import LIMITS
-from tests.system.test_partitions import partitionable_cluster
+from tests.system.cluster import STEADY, Cluster
+from tests.system.partitions import partitionable_cluster
+from tests.system.small_disk import LIMITS, fill, mounted
 from tests.system.tracing import Trace, require_strace
 from tests.system.waiting import wait_until
 
-pytestmark = pytest.mark.long
-
 
 def raftctl(node, *arguments):
-    command = [sys.executable, "-m", "raftctl", "--socket", str(node.socket), *arguments]
+    command = [sys.executable, "-m", "raftctl", "--socket", str(node.socket), "--timeout", "60"]
+    command += arguments
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
@@ -58,7 +54,7 @@ class Term:
 
 
 def test_transfer_restart_kill_and_freeze():
-    with Cluster(3, **CALM).start() as cluster:
+    with Cluster(3, **STEADY).start() as cluster:
         first = Term(cluster)
         raftctl(first.leader, "leader", "transfer")
 
@@ -88,7 +84,7 @@ def test_transfer_restart_kill_and_freeze():
 
 
 def test_partitions():
-    with partitionable_cluster(**CALM) as (cluster, network):
+    with partitionable_cluster(**STEADY) as (cluster, network):
         for both_ways in (True, False):
             term = Term(cluster)
             for other in term.others:
@@ -106,11 +102,11 @@ def test_partitions():
 
 def test_slow_full_and_failing_disk():
     require_strace()
-    with Cluster(3, limits=LIMITS, **CALM) as cluster:
+    with Cluster(3, limits=LIMITS, **STEADY) as cluster:
         for node in cluster:
             cluster.belongings.enter_context(mounted("tmpfs", node.data, 24))
         term = Term(cluster.start())
-        with Trace(term.leader, "fdatasync", "fdatasync:delay_exit=4000000"):
+        with Trace(term.leader, "fdatasync", "fdatasync:delay_exit=12000000"):
             write(term.leader, 1)
             term.wait_for_successor()
         term.leader.wait_for_log("accepts writes again")

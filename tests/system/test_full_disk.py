@@ -13,16 +13,9 @@ from tests.system.client import CallError, NoAnswer
 from tests.system.cluster import Cluster
 from tests.system.load import Load, assert_linearizable, read_back
 from tests.system.node import Node
-from tests.system.small_disk import fill, mounted
+from tests.system.small_disk import LIMITS, fill, mounted
 from tests.system.waiting import wait_until
 
-LIMITS = {
-    "entry_bytes": 64 << 10,
-    "segment_bytes": 256 << 10,
-    "append_bytes": 64 << 10,
-    "snapshot_log_bytes": 256 << 20,
-    "history_bytes": 1 << 20,
-}
 KEYS = [f"key{number}" for number in range(4)]
 
 
@@ -35,7 +28,6 @@ def small_cluster(kind: str) -> Generator[Cluster, None, None]:
         yield cluster.start()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
 def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
     """pitfall 66, 67, 37: under load. Nothing acknowledged is lost, and the log has no gap."""
@@ -68,7 +60,6 @@ def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
     assert_linearizable(recorder.operations())
 
 
-@pytest.mark.long
 def test_start_on_a_full_disk() -> None:
     """pitfall 67: it either starts or ends, and reports the problem. With space, it works."""
     with small_cluster("tmpfs") as cluster:

@@ -16,9 +16,10 @@ from tests.bench.processes import memory
 from tests.certificates import needs_openssl
 from tests.history import Recorder
 from tests.system.certified import issue
-from tests.system.cluster import CALM, STEADY, Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.node import Node
+from tests.system.undisturbed import undisturbed
 from tests.system.waiting import wait_until
 
 SP_REQUEST = b"\x00SP\x00\x00\x30\x00\x00"
@@ -29,13 +30,10 @@ FILES = 512
 SOME_MORE = 48 << 20
 
 
-@pytest.mark.long
 def test_hostile_bytes_on_the_peer_port() -> None:
     """pitfall 13, 74, 77: the daemon keeps running, needs little memory, and answers."""
     dice = random.Random(11)
-    with Cluster(3, **STEADY).start() as cluster:
-        leader = cluster.wait_for_leader()
-        term = leader.wait_until_up()["term"]
+    with Cluster(3, **STEADY).start() as cluster, undisturbed(cluster) as leader:
         cluster.wait_until_writable(leader, "a", "1")
         host, port = leader.settings["listen"].removeprefix("tcp://").split(":")
         for data in _peer_garbage(dice):
@@ -45,10 +43,8 @@ def test_hostile_bytes_on_the_peer_port() -> None:
         for connection in idle:
             connection.close()
         _still_well(cluster, leader)
-        assert leader.wait_until_up()["term"] == term, "nobody was disturbed"
 
 
-@pytest.mark.long
 @needs_openssl
 @pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
 def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
@@ -56,7 +52,7 @@ def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
     keeps working, can open files for its log, and others can connect to it."""
     addresses = {f"node{n}": f"{scheme}://127.0.0.1:{free_port()}" for n in (1, 2, 3)}
     limits = {"entry_bytes": 64 << 10, "append_bytes": 64 << 10, "segment_bytes": 256 << 10}
-    with Cluster(3, addresses=addresses, limits=limits, **CALM) as cluster:
+    with Cluster(3, addresses=addresses, limits=limits) as cluster:
         issue(cluster)
         node, other, _ = cluster
         node.wrapper = ("prlimit", f"--nofile={FILES}:{FILES}")
@@ -82,7 +78,6 @@ def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
                         pass
 
 
-@pytest.mark.long
 def test_hostile_bytes_on_the_unix_socket() -> None:
     """pitfall 77: also from many clients at once, incomplete, and by clients that never read."""
     dice = random.Random(12)
@@ -106,7 +101,6 @@ def test_hostile_bytes_on_the_unix_socket() -> None:
             _still_well(cluster, node)
 
 
-@pytest.mark.long
 def test_calls_that_never_end_take_no_more_memory_than_they_may() -> None:
     """The memory is freed afterwards, and returned to the system."""
     part = b"x" * (3 << 20)

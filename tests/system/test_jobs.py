@@ -5,10 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from raftctl.exit_codes import ExitCode
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import PATIENCE_S
 
@@ -19,10 +17,8 @@ def ask(node: Node, job: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, cwd=REPOSITORY, stderr=subprocess.DEVNULL)
 
 
-@pytest.mark.system
-@pytest.mark.long
 def test_of_all_that_ask_at_once_one_runs_the_job() -> None:
-    with Cluster(3, **CALM).start() as cluster:
+    with Cluster(3).start() as cluster:
         cluster.wait_for_leader()
         for job in ("backup", "report", "index"):
             asking = [ask(node, job) for node in (*cluster, *cluster)]

@@ -52,7 +52,6 @@ def _renew(hosts, command):
         hosts[1].ctl("members", command)
 
 
-@pytest.mark.long
 def test_mistakes_and_interruptions_do_not_use_a_token_up(site, monkeypatch):
     one, two, three = site.three
     one.config.write_text(one.config.read_text() + "history_days = 7\n")
@@ -115,7 +114,6 @@ def test_init_changes_nothing_on_the_wrong_host_or_over_another_cluster(site):
     assert not one.data.exists()
 
 
-@pytest.mark.long
 def test_renewal_removal_and_a_lost_key(site):
     one, two, three = site.three
     site.form(one, site.init())
@@ -146,7 +144,6 @@ def test_renewal_removal_and_a_lost_key(site):
     assert three.ctl("kv", "get", "a").stdout.strip() == "1"
 
 
-@pytest.mark.long
 def test_a_learner_that_knows_no_member_gets_their_certificates(site):
     one, two, three = site.three
     one.raftd("init", "--tokens", site.members[0])
@@ -165,7 +162,6 @@ def test_a_learner_that_knows_no_member_gets_their_certificates(site):
     assert two.keyring.key == key
 
 
-@pytest.mark.long
 def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_path):
     one, two, three = site.three
     make(tmp_path / "tls", "node1", "node2", "node3")
@@ -209,7 +205,6 @@ def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_
         )
 
 
-@pytest.mark.long
 def test_a_single_node_without_a_port_grows(site):
     one, two, _ = site.three
     paths, url = one.config.read_text(), f"tls+tcp://{one.place}"

@@ -1,13 +1,10 @@
 """Nodes with different limits replicate the same entries."""
 
-import pytest
-
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 
 
-@pytest.mark.long
 def test_an_entry_of_two_mebibytes_reaches_a_node_with_the_lowest_limits():
-    with Cluster(2, **CALM) as cluster:
+    with Cluster(2) as cluster:
         generous, frugal = cluster
         generous.settings["limits"]["entry_bytes"] = 2 << 20
         frugal.settings["election_timeout_ms"] = [50_000, 60_000]

@@ -6,21 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.history import Recorder
 from tests.system.cluster import Cluster
 from tests.system.load import Load
-from tests.system.members import add, change, forget, members, replace
+from tests.system.members import add, change, finish, forget, members, replace, wait_until_removed
 from tests.system.node import REPOSITORY, Node
-from tests.system.test_disaster import contents, digest, raftd, restore_all
-from tests.system.test_members import finish, wait_until_removed
+from tests.system.restoring import contents, digest, raftd, restore_all
 from tests.system.waiting import wait_until
 
-pytestmark = pytest.mark.system
 
-
-@pytest.mark.long
 def test_a_cluster_that_grows_is_renewed_fails_and_is_restored_loses_nothing(
     tmp_path: Path,
 ) -> None:
@@ -83,7 +77,7 @@ def _lose_the_majority_and_recover(cluster: Cluster) -> None:
 
 
 def _save(node: Node, file: Path) -> None:
-    words = ("--socket", str(node.socket), "snapshot", "save", str(file))
+    words = ("--socket", str(node.socket), "--timeout", "50", "snapshot", "save", str(file))
     subprocess.run(
         [sys.executable, "-m", "raftctl", *words], cwd=REPOSITORY, timeout=60, check=True
     )

@@ -6,32 +6,31 @@ import subprocess
 
 import pytest
 
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.loopback import needs_namespaces, own_loopback
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import wait_until
 from tests.upgrade import site
 from tests.upgrade.releases import CURRENT, run
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
-
 
 def raftctl(node, words):
     return run(CURRENT, node, "raftctl", "--timeout", "60", *words.split())
 
 
-def until_found(node, words):
-    """The finding whose cause has these words."""
+def until_found(node, words, **fields):
+    """Wait for a finding with these fields, whose cause has these words. If a member answers late,
+    another finding can have the same cause for a moment."""
 
     def look():
         status = node.status() or {}
         findings = status.get("findings", [])
         assert "firewall" not in str(findings)
         if not status.get("writable"):
-            return None  # a healthy member was late, and no-quorum may have the same words
-        return next((each for each in findings if words in each["cause"]), None)
+            return False  # a healthy member was late, and no-quorum may have the same words
+        return any(words in each["cause"] and fields.items() <= each.items() for each in findings)
 
-    return wait_until(look, f"{node.name} says {words!r}")
+    wait_until(look, f"{node.name} says {words!r} with {fields}")
 
 
 def until_links_work(node):
@@ -44,7 +43,7 @@ def until_links_work(node):
 
 @pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
 def test_a_member_that_calls_from_another_address(scheme):
-    with Cluster(3, **CALM) as cluster:
+    with Cluster(3, **STEADY) as cluster:
         if scheme == "tcp":
             cluster.start()
         else:
@@ -53,28 +52,28 @@ def test_a_member_that_calls_from_another_address(scheme):
         raftctl(first, "leader transfer node1")
         real = moved.settings["members"]["node3"]
         raftctl(first, f"members set-address node3 {real.replace('.1:', '.9:')}")
-        finding = until_found(first, "another address, 127.0.0.1")
-        assert finding["command"] == f"raftctl members set-address node3 {real}"
-        raftctl(first, finding["command"].removeprefix("raftctl "))
+        remedy = f"members set-address node3 {real}"
+        until_found(first, "another address, 127.0.0.1", command=f"raftctl {remedy}")
+        raftctl(first, remedy)
         until_links_work(first)
 
 
 @needs_namespaces
 def test_a_name_that_does_not_resolve():
-    with own_loopback() as wrapper, Cluster(3, **CALM) as cluster:
+    with own_loopback() as wrapper, Cluster(3, **STEADY) as cluster:
         for node in cluster:
             node.wrapper = wrapper  # no name server can be reached from there
         first, second, _ = cluster.start()
         raftctl(first, "leader transfer node1")
         raftctl(first, "members set-address node3 tcp://node3.invalid:7001")
         for node in (first, second):
-            assert until_found(node, "resolve")["command"] == "getent hosts node3.invalid"
+            until_found(node, "resolve", command="getent hosts node3.invalid")
 
 
 @needs_namespaces
 @pytest.mark.skipif(not shutil.which("nft"), reason="needs nft")
 def test_a_link_that_loses_large_messages():
-    with own_loopback() as wrapper, Cluster(3, **CALM) as cluster:
+    with own_loopback() as wrapper, Cluster(3, **STEADY) as cluster:
         for node in cluster:
             node.wrapper = wrapper
         first, second, third = cluster.start()
@@ -84,14 +83,13 @@ def test_a_link_that_loses_large_messages():
         subprocess.run([*wrapper, "nft", f"table ip t {{ chain c {{ {rule} }}; }}"], check=True)
         raftctl(first, f"kv put large {'x' * 3000}")
         for node in (first, second):
-            finding = until_found(node, "answers small messages")
-            assert (finding["code"], finding["subject"]) == ("link-down", "node3")
+            until_found(node, "answers small messages", code="link-down", subject="node3")
         subprocess.run([*wrapper, "nft", "delete table ip t"], check=True)
         until_links_work(first)
 
 
 def test_a_message_that_is_too_large():
-    with Cluster(3, **CALM, limits={"entry_bytes": "8MiB"}) as cluster:
+    with Cluster(3, **STEADY, limits={"entry_bytes": "8MiB"}) as cluster:
         first, second, third = cluster
         third.settings["limits"] = {}
         cluster.start()
@@ -99,15 +97,14 @@ def test_a_message_that_is_too_large():
         (first.directory / "value").write_bytes(bytes(3 << 20))
         raftctl(first, "kv put large --file value")
         for node in (first, second):
-            finding = until_found(node, "too large for node3")
-            assert finding["command"] == "editor /etc/raftd/node3.toml"
+            until_found(node, "too large for node3", command="editor /etc/raftd/node3.toml")
 
 
 def test_a_new_host_gets_all_settings_that_must_be_equal():
     limits = {"entry_bytes": 8 << 20, "append_bytes": 1 << 16, "history_bytes": 1 << 21}
-    with Cluster(3, limits={}, heartbeat_interval_ms=100) as cluster:
+    with Cluster(3, limits={}) as cluster:
         first, second, _ = cluster
-        first.settings |= CALM | {"limits": limits}
+        first.settings["limits"] = limits
         second.settings["limits"] = {"history_days": 1}
         site.form(CURRENT, cluster)
         assert second.settings["limits"] == limits | {"history_days": 30}
@@ -116,7 +113,7 @@ def test_a_new_host_gets_all_settings_that_must_be_equal():
 
 def test_a_leader_with_a_wrong_clock_voids_no_token():
     """It also takes its key for old, and a new key would not be the one that the token names."""
-    with Cluster(3, **CALM) as cluster:
+    with Cluster(3, **STEADY) as cluster:
         site.form(CURRENT, cluster)
         first = cluster["node1"]
         added = raftctl(first, f"-o json members add --learner node4 127.0.0.1:{free_port()}")

@@ -16,12 +16,10 @@ import pytest
 
 from raftctl.exit_codes import ExitCode
 from raftd.client import Client
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY, Node
-from tests.system.test_partitions import partitionable_cluster
-from tests.system.waiting import PATIENCE_S, wait_until
-
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.xdist_group("locks")]
+from tests.system.partitions import partitionable_cluster
+from tests.system.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
 
 WORK = """
 import sys, time
@@ -32,16 +30,16 @@ with open(sys.argv[1], "a") as log:
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with Cluster(3, **CALM) as cluster:
+    with Cluster(3) as cluster:
         yield cluster.start()
 
 
 @pytest.fixture
 def hosts(cluster: Cluster) -> list[Node]:
     """Two followers and the leader."""
-    leader = cluster.start().wait_for_leader()
+    leader = cluster.wait_for_leader()
     return [*cluster.others(leader), leader]
 
 
@@ -209,7 +207,7 @@ def test_the_command_has_ended_before_another_host_gets_the_lock(
             assert code == ExitCode.LOCK_LOST
             assert "was stopped: the lock is lost: raftd could not keep it alive" in errors
             assert shifts(log) == ["one"]
-            wait_until(works(log, "two"), "the second one works")
+            wait_until(works(log, "two"), "the second one works", EXPIRY_PATIENCE_S)
             assert shifts(log) == ["one", "two"]
         if how == "freeze":
             one.resume()
@@ -217,7 +215,7 @@ def test_the_command_has_ended_before_another_host_gets_the_lock(
 
 def test_a_host_that_is_cut_off_stops_its_command_first(tmp_path: Path) -> None:
     log = tmp_path / "log"
-    with partitionable_cluster(**CALM) as (cluster, network):
+    with partitionable_cluster() as (cluster, network):
         one, two = cluster.others(cluster.wait_for_leader())
         with worker(one, log, "one") as first:
             wait_until(works(log, "one"), "the first one works")
@@ -226,7 +224,7 @@ def test_a_host_that_is_cut_off_stops_its_command_first(tmp_path: Path) -> None:
                 network.isolate(one.name)
                 assert result(first)[0] == ExitCode.LOCK_LOST
                 assert shifts(log) == ["one"]
-                wait_until(works(log, "two"), "the second one works")
+                wait_until(works(log, "two"), "the second one works", EXPIRY_PATIENCE_S)
                 assert shifts(log) == ["one", "two"]
         network.heal()
 
@@ -240,7 +238,8 @@ def test_elections_and_restarts_do_not_disturb_the_command(
         wait_until(works(log, "one"), "it works")
         (before,) = json_of(two)
         for _ in range(20):
-            assert result(raftctl(two, "leader", "transfer"))[0] == 0
+            # A transfer fails if a stall outlasts the election timeout.
+            wait_until(lambda: result(raftctl(two, "leader", "transfer"))[0] == 0, "a transfer")
         for end in (one.stop, one.kill):
             end()
             one.start()

@@ -6,25 +6,20 @@ import contextlib
 import os
 import sqlite3
 
-import pytest
-
 from tests.system.client import encode
 from tests.system.cluster import Cluster
 from tests.system.node import Node
 from tests.system.power import lose_power, mount_again, shut_down, write_early
 from tests.system.small_disk import mounted
 
-pytestmark = pytest.mark.system
 KEYS = 3000
 
 
-@pytest.mark.long
 def test_nothing_acknowledged_is_lost_when_all_lose_power_or_their_disks() -> None:
     """pitfall 64, 68: `python -m tests.system.power` does this more often."""
     lose_power(1)
 
 
-@pytest.mark.long
 def test_a_file_system_that_fails_takes_no_write_back() -> None:
     """The machine keeps running, and the kernel has written only one page of the state: the one
     with the last applied index. pitfall 65, 91"""

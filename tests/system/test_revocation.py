@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import pynng
-import pytest
 
 from raftd.config.credentials import Credentials
 from tests.certificates import make, needs_openssl, of
-from tests.system.certified import issue
-from tests.system.cluster import CALM, Cluster
+from tests.system.certified import encrypted, issue
+from tests.system.cluster import Cluster
 from tests.system.members import change
 from tests.system.node import Node
-from tests.system.test_tls import encrypted
 from tests.system.waiting import wait_until
 from tests.transport.keys import nng_tls
 
@@ -29,9 +27,8 @@ def gets_in(node: Node, credentials: Credentials) -> bool:
         return True
 
 
-@pytest.mark.long
 def test_nobody_gets_in_with_the_certificate_of_a_removed_member() -> None:
-    with Cluster(3, addresses=encrypted(), **CALM) as cluster:
+    with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
         cluster.start()
         leader = cluster.wait_for_leader()

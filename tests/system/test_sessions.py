@@ -8,12 +8,10 @@ import sys
 import pytest
 
 from raftd.client import Client, SessionLost
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY, Node
-from tests.system.test_partitions import partitionable_cluster
-from tests.system.waiting import PATIENCE_S, wait_until
-
-pytestmark = pytest.mark.system
+from tests.system.partitions import partitionable_cluster
+from tests.system.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
 
 PROGRAM = """
 import sys
@@ -32,9 +30,8 @@ def program(node: Node) -> subprocess.Popen[bytes]:
     )
 
 
-@pytest.mark.long
 def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -> None:
-    with Cluster(3, **CALM) as cluster:
+    with Cluster(3) as cluster:
         leader = cluster.start().wait_for_leader()
         node = cluster.others(leader)[0]
         with Client(node.socket, timeout=20) as client:
@@ -57,14 +54,13 @@ def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -
             assert client.get("mine") is None
 
 
-@pytest.mark.long
 def test_a_program_on_a_host_that_is_cut_off_knows_it_before_others_get_its_keys() -> None:
-    with partitionable_cluster(**CALM) as (cluster, network):
+    with partitionable_cluster() as (cluster, network):
         leader = cluster.wait_for_leader()
         node = cluster.others(leader)[0]
         with (
             Client(leader.socket, timeout=PATIENCE_S) as witness,
-            Client(node.socket) as client,
+            Client(node.socket, timeout=PATIENCE_S) as client,
             client.session() as session,
         ):
             client.put("mine", "yes", lease=session)
@@ -72,5 +68,7 @@ def test_a_program_on_a_host_that_is_cut_off_knows_it_before_others_get_its_keys
             with pytest.raises(SessionLost, match="could not keep it alive for 14 s"):
                 session.wait(60)
             assert witness.get("mine") is not None
-            wait_until(lambda: witness.get("mine") is None, "the leader ends the lease")
+            wait_until(
+                lambda: witness.get("mine") is None, "the leader ends the lease", EXPIRY_PATIENCE_S
+            )
             network.heal()

@@ -2,40 +2,38 @@
 
 from __future__ import annotations
 
-import pytest
-
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.network import Network
-from tests.system.test_partitions import partitionable_cluster
+from tests.system.partitions import partitionable_cluster
+from tests.system.undisturbed import undisturbed
 
 KBIT = 500
 
 
-@pytest.mark.long
 def test_large_entries_arrive_and_so_does_every_heartbeat() -> None:
-    """The first entry takes four times as long as the limit for a small call."""
-    with partitionable_cluster(**CALM) as (cluster, network):
+    """The first entry takes 8 s, which is longer than any election timeout."""
+    with partitionable_cluster(**STEADY) as (cluster, network):
         last = catch_up(cluster, network, [500_000, 100_000, 100_000, 100_000])
         assert "installs the snapshot" not in last
 
 
-@pytest.mark.long
 def test_a_snapshot_arrives_and_so_does_every_heartbeat() -> None:
+    """The first chunk takes 8 s."""
     limits = {
         "segment_bytes": 300_000,
         "snapshot_log_bytes": 600_000,
         "log_tail_bytes": 0,
-        "log_memory_bytes": 1 << 18,
-        "append_bytes": 1 << 18,
+        "log_memory_bytes": 1 << 19,
+        "append_bytes": 1 << 19,
         "entry_bytes": 200_000,
     }
-    with partitionable_cluster(**CALM, limits=limits) as (cluster, network):
+    with partitionable_cluster(**STEADY, limits=limits) as (cluster, network):
         last = catch_up(cluster, network, [150_000] * 10, ready="the log now begins at")
         assert "installs the snapshot" in last
 
 
 def catch_up(cluster: Cluster, network: Network, sizes: list[int], ready: str = "") -> str:
-    """A follower gets missing values of these sizes over the slow link, after the leader's log has
+    """A follower gets missing values of these sizes over the slow link, after the others' logs have
     said `ready`. Returns the follower's log."""
     leader = cluster.wait_for_leader()
     behind = cluster.others(leader)[0]
@@ -43,11 +41,10 @@ def catch_up(cluster: Cluster, network: Network, sizes: list[int], ready: str = 
     with leader.client() as client:
         for number, size in enumerate(sizes):
             client.put(f"key{number % 4}", "x" * size)
-    leader.wait_for_log(ready)
-    term = leader.wait_until_up()["term"]
-    network.slow_down(behind.name, KBIT)
-    behind.start()
-    cluster.wait_until_converged()
-    assert "asks for pre-votes" not in behind.log_of_this_life
-    assert leader.wait_until_up()["term"] == term
+    for node in cluster.running:
+        node.wait_for_log(ready)
+    with undisturbed(cluster):
+        network.slow_down(behind.name, KBIT)
+        behind.start()
+        cluster.wait_until_converged(patience=120)
     return behind.log_of_this_life

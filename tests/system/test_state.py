@@ -12,17 +12,16 @@ from pathlib import Path
 import pytest
 
 from tests.system.client import CallError
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import wait_until
-
-pytestmark = pytest.mark.long
 
 
 def raftctl(node: Node, *arguments: object, status: int = 0) -> str:
     """Standard output and error of the command, which must end with `status`."""
+    options = ("--socket", str(node.socket), "--timeout", "60")
     done = subprocess.run(
-        [sys.executable, "-m", "raftctl", "--socket", str(node.socket), *map(str, arguments)],
+        [sys.executable, "-m", "raftctl", *options, *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=120,
@@ -55,7 +54,7 @@ def problem(node: Node) -> str:
 
 def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
     """pitfall 91"""
-    with Cluster(3, check_interval_ms=200, **CALM).start() as cluster:
+    with Cluster(3, check_interval_ms=200, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         wait_until(

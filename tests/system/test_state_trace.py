@@ -8,16 +8,14 @@ import pytest
 
 from raftd.state_trace.file import VARIABLE
 from tests.state_trace.specification import judge
-from tests.system.cluster import CALM, Cluster
+from tests.system.cluster import STEADY, Cluster
 from tests.system.node import Node
 from tests.system.waiting import wait_until
-
-pytestmark = pytest.mark.long
 
 
 def test_the_specification_allows_the_trace_of_a_real_cluster(tmp_path: Path) -> None:
     traces = tmp_path / "traces"
-    with Cluster(3, **CALM, state_trace=str(traces)) as cluster:
+    with Cluster(3, **STEADY, state_trace=str(traces)) as cluster:
         leader = cluster.start().wait_for_leader()
         _write(leader, 10)
         cluster.wait_until_settled()
@@ -76,4 +74,4 @@ def _wait_until_known(leader: Node, follower: Node) -> None:
 def _write(node: Node, count: int) -> None:
     with node.client() as client:
         for number in range(count):
-            client.put(f"key{number}", "value", 5000)
+            client.put(f"key{number}", "value")

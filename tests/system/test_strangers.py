@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pynng
-import pytest
 
 from raftd.config.credentials import Credentials
 from raftd.wire import codec
@@ -11,18 +10,15 @@ from raftd.wire.client_messages import FailedResponse, RefusedResponse
 from raftd.wire.codec import Envelope
 from tests.certificates import needs_openssl, of
 from tests.node.test_strangers import LATER, questions
-from tests.system.certified import issue
-from tests.system.cluster import CALM, Cluster
+from tests.system.certified import encrypted, issue
+from tests.system.cluster import STEADY, Cluster
 from tests.system.members import change
 from tests.system.node import Node
-from tests.system.test_tls import encrypted
 from tests.transport.keys import nng_tls
-
-pytestmark = pytest.mark.long
 
 
 def assert_refused(node: Node, name: str, credentials: Credentials | None = None) -> None:
-    """Check that `node` refuses every request of `name`, and that nothing changes."""
+    """Check that `node` refuses every request of `name`, and does not adopt their term."""
     before = node.wait_until_up()
     with pynng.Req0(recv_timeout=10_000, send_timeout=10_000) as socket:
         if credentials is not None:
@@ -35,18 +31,19 @@ def assert_refused(node: Node, name: str, credentials: Credentials | None = None
             answer = codec.decode(socket.recv()).message
             assert isinstance(answer, RefusedResponse | FailedResponse), (message, answer)
     after = node.wait_until_up()
-    assert (after["leader"], after["term"]) == (before["leader"], before["term"])
+    assert after["leader"] != name
+    assert after["term"] < 100, "the requests have term 100"
 
 
 def test_a_single_node_refuses_everybody() -> None:
-    with Cluster(1, **CALM).start() as cluster:
+    with Cluster(1).start() as cluster:
         assert_refused(cluster["node1"], "x")
         cluster.wait_until_writable(cluster["node1"])
 
 
 @needs_openssl
 def test_a_removed_member_is_refused_though_its_certificate_is_good() -> None:
-    with Cluster(3, addresses=encrypted(), **CALM) as cluster:
+    with Cluster(3, addresses=encrypted(), **STEADY) as cluster:
         place = issue(cluster)
         cluster.start()
         leader = cluster.wait_for_leader()

@@ -10,23 +10,16 @@ import pytest
 
 from tests.certificates import client_of, make, needs_openssl
 from tests.history import Recorder
-from tests.system.certified import issue
+from tests.system.certified import encrypted, issue
 from tests.system.client import CallError
-from tests.system.cluster import CALM, Cluster, free_port
+from tests.system.cluster import STEADY, Cluster, free_port
 from tests.system.load import read_back
 from tests.system.node import Node
 from tests.system.waiting import wait_until
 
 pytestmark = needs_openssl
 
-NAMES = ("node1", "node2", "node3")
 
-
-def encrypted() -> dict[str, str]:
-    return {name: f"tls+tcp://127.0.0.1:{free_port()}" for name in NAMES}
-
-
-@pytest.mark.long
 def test_an_encrypted_cluster_survives_its_leader_and_hears_no_stranger() -> None:
     with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
@@ -86,10 +79,9 @@ def test_a_node_whose_certificate_is_not_usable_says_so_and_ends() -> None:
         assert not node.data.exists(), "before anything else is done"
 
 
-@pytest.mark.long
 def test_renewed_certificates_need_no_restart() -> None:
     """Unusable ones are refused, and the node keeps the old ones."""
-    with Cluster(3, addresses=encrypted(), **CALM) as cluster:
+    with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
         cluster.start()
         node, other = cluster["node1"], cluster["node2"]
@@ -126,9 +118,8 @@ def _serial_number(node: Node, place: Path) -> object:
         return None
 
 
-@pytest.mark.long
 def test_a_running_cluster_becomes_encrypted_one_node_after_the_other() -> None:
-    with Cluster(3, tls={}, **CALM) as cluster:
+    with Cluster(3, tls={}, **STEADY) as cluster:
         issue(cluster)
         cluster.start()
         cluster.wait_until_writable(cluster["node1"], "a", "1")
@@ -148,6 +139,4 @@ def test_a_running_cluster_becomes_encrypted_one_node_after_the_other() -> None:
         leader = cluster.wait_for_leader()
         addresses = [each["address"] for each in leader.wait_until_up()["members"]]
         assert all(address.startswith("tls+tcp://") for address in addresses)
-        wait_until(
-            lambda: read_back(leader, ["last"], Recorder()) == {"last": "node3"}, "it is kept"
-        )
+        assert read_back(leader, ["last"], Recorder()) == {"last": "node3"}
