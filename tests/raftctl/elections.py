@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import os
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -93,6 +94,10 @@ class Process(Thread):
 @pytest.fixture
 def make_world(tmp_path, monkeypatch):
     worlds = []
+    # Only one thread runs at a time, and switching between threads is faster on one core.
+    cores = sorted(os.sched_getaffinity(0))
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    os.sched_setaffinity(0, [cores[worker % len(cores)]])
 
     def make_world(*names, election_s=2.5):
         worlds.append(world := World(tmp_path, names, election_s))
@@ -103,6 +108,7 @@ def make_world(tmp_path, monkeypatch):
         return world
 
     yield make_world
+    os.sched_setaffinity(0, cores)
     for each in worlds:
         each.close()
 

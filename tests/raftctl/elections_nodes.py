@@ -3,6 +3,7 @@ handlers of its node, through memory."""
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from contextlib import asynccontextmanager
 from functools import cache, partial
@@ -70,7 +71,13 @@ class Nodes:
             )
             self.cluster.priorities = {"node3": 2}
             await self.cluster.start()
+            first = await self.cluster.leader()
+            if first.name != "node3":  # its priority would take effect only after ten timeouts
+                await first.node.transfer_leadership("node3", timeout=5)
             await self.cluster.leader(among=["node3"])
+            # As on a real clock, keep-alives are not due at exactly a whole millisecond, where
+            # rounding would decide whether they wait for another tick.
+            await trio.sleep_until(math.ceil(trio.current_time()) + 0.0005)
             for name in NODES:
                 api = self._apis[name] = Api(self.cluster[name].node, reload=bool)
                 api.leases._keeper.boot_clock = self._clock
