@@ -16,13 +16,15 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-model lock clean
+.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
 	@echo 'make demo    three nodes on this machine: write, read, kill the leader, look again'
-	@echo 'make test    all checks, and all tests that do not take long'
-	@echo 'make test-all   all checks and all tests; test-long: only those that take long'
+	@echo 'make test    all checks, the deterministic tests, and a few smoke tests'
+	@echo 'make test-long   the tests in real time, and more seeds; test-all: both'
+	@echo 'make test-stalls   TARGET=test or TESTS=FILES, while their processes are frozen now and then;'
+	@echo '             SEED=, EVERY=15'
 	@echo 'make test-upgrade   real nodes and programs of the earlier releases, taken from git'
 	@echo 'make test-explore   the property tests with new random examples'
 	@echo 'make test-clients   the etcd port with real clients, and against a real etcd; QUICK=1'
@@ -47,26 +49,36 @@ help:
 demo: $(VENV)/raftd.stamp
 	@$(BIN)/python packaging/demo.py
 
-# CPU time limits the tests. Two run at once on each core, so that it is busy while one of them waits for
-# a real process. Without compiled modules each worker and each daemon would take longer to start.
+# Without compiled modules each worker and each daemon would take longer to start.
 unexport PYTHONDONTWRITEBYTECODE
-WORKERS ?= $(shell expr 2 '*' $$(nproc))
+# More workers than cores would make the tests with real processes stall each other.
+WORKERS ?= $(shell nproc)
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadgroup
+SHORT := smoke or not (system or long)
+# The tests on booted hosts have targets of their own.
+UNBOOTED := --ignore tests/package --ignore tests/fence
 
 # The checks take one core, while the tests start on the other.
 test: $(VENV)/dev.stamp
 	@$(MAKE) --no-print-directory -j2 check test-short
-	@echo 'All checks and tests have passed. `make test-all` runs those that take long, too.'
+	@echo 'All checks and tests have passed. `make test-long` runs the real-time tests and more seeds.'
 
 test-all: check
-	$(PYTEST)
+	$(PYTEST) $(UNBOOTED)
 	@echo 'All checks and tests have passed.'
 
+# Their files are in memory if there is room, so that a slow disk does not slow them down.
 test-short: $(VENV)/dev.stamp
-	$(PYTEST) -m 'not long'
+	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
 
 test-long: $(VENV)/dev.stamp
-	$(PYTEST) -m long
+	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))'
+
+# Freezes all processes of another target, or of the tests that TESTS names, now and then.
+TARGET ?= test
+test-stalls: $(VENV)/dev.stamp
+	$(BIN)/python -m tests.stalls $(call option,SEED,seed) $(call option,EVERY,every) -- \
+		$(if $(TESTS),$(PYTEST) $(TESTS),make --no-print-directory $(TARGET))
 
 test-upgrade: $(VENV)/dev.stamp
 	$(PYTEST) tests/upgrade/live

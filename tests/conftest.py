@@ -16,26 +16,20 @@ from hypothesis import HealthCheck, settings
 
 from raftd.scheduler.scheduler import Scheduler
 
-# No test depends on luck, or on how busy the machine is. `make test-explore` tries new examples.
+pytest_plugins = ["tests.selection", "tests.stalls.retries"]
+
+# Hypothesis uses the same examples in each run, with no deadline. `make test-explore` tries others.
 settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("raftd", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("raftd")
 
 TASKS_SEED = int(os.environ.get("TASKS_SEED", "0"))
-LONG_TIMEOUT_S = 1200
-"""For tests that are marked `long`. pyproject.toml has the limit of the others."""
 INHERITED = (
     *("RAFTD_LOG", "RAFTD_NODE", "RAFTD_SOCKET", "RAFTD_STATE_TRACE"),
     *("INVOCATION_ID", "JOURNAL_STREAM", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
     *("FORCE_COLOR", "NO_COLOR", "PYTHONUNBUFFERED"),
 )
 """Variables of a developer's shell, or of a service that runs the tests, which raftd would obey."""
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
-            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
 @pytest.hookimpl(wrapper=True)

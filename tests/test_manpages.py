@@ -38,6 +38,7 @@ def text(pages: Path, name: str) -> str:
     return (pages / name).read_text().replace("\\-", "-").replace("\\(dq", '"')
 
 
+@pytest.mark.system
 def test_the_pages_have_no_unfilled_names(pages: Path) -> None:
     assert sorted(path.name for path in pages.iterdir()) == sorted(PAGES)
     for name in PAGES:
@@ -68,6 +69,7 @@ def test_the_pages_have_each_command_and_option(pages: Path, page: str, group: c
 _GLOBAL = {"node", "socket", "output", "timeout"}
 
 
+@pytest.mark.system
 def test_the_pages_have_each_setting(pages: Path) -> None:
     shown = text(pages, "raftd.toml.5")
     for key in (*SETTINGS, *(f"limits.{key}" for key in LIMITS)):
@@ -105,6 +107,7 @@ def test_groff_prints_no_warnings(pages: Path, page: str) -> None:
     assert done.stderr.decode() == ""
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("page", PAGES)
 def test_a_page_fits_80_columns_and_no_word_is_broken(pages: Path, page: str) -> None:
     groff = shutil.which("groff") or pytest.skip("there is no groff")

@@ -27,6 +27,7 @@ def test_the_reserve_is_used_when_no_other_file_is_left(tmp_path: Path) -> None:
             os.close(handle)
 
 
+@pytest.mark.system
 def test_opening_waits_until_a_file_is_free(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -211,6 +211,7 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
             assert late.findall(text) == [], file
 
 
+@pytest.mark.system
 def test_the_script_for_ci_can_be_run() -> None:
     script = ROOT / ".ci" / "run"
     assert os.access(script, os.X_OK)
@@ -222,6 +223,7 @@ def installed(name: str) -> Path:
     return script if script.exists() else pytest.skip("raftd is not installed beside this Python")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["raftd", "raftctl"])
 def test_the_installed_commands_print_their_version(name: str) -> None:
     done = subprocess.run(
@@ -230,7 +232,6 @@ def test_the_installed_commands_print_their_version(name: str) -> None:
     assert re.fullmatch(rf"{name} \d+\.\d+\.\d+\n", done.stdout)
 
 
-@pytest.mark.long
 @pytest.mark.system
 def test_the_demo_passes() -> None:
     installed("raftd")

@@ -20,9 +20,11 @@ _NUMBERS = re.compile(r"[Pp]itfalls?\s+(\d+(?:(?:,\s*|\s+and\s+|,\s*and\s+)\d+)*
 
 
 def _docstrings() -> Iterator[tuple[str, str]]:
-    """Yield the name and docstring of every test and test module."""
+    """Yield the name and docstring of the tests and test modules in files that cite a pitfall."""
     for path in sorted(TESTS.rglob("*.py")):
-        module = ast.parse(path.read_text())
+        if not _NUMBERS.search(source := path.read_text()):
+            continue  # parsing all files would take seconds
+        module = ast.parse(source)
         name = str(path.relative_to(TESTS))
         if path.name.startswith("test_") and path != Path(__file__):
             yield name, ast.get_docstring(module) or ""

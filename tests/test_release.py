@@ -137,7 +137,6 @@ def whole_tree(tmp_path: Path) -> Path:
     return tree
 
 
-@pytest.mark.long
 def test_a_release_is_complete_and_pip_installs_it(
     whole_tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -176,7 +175,6 @@ def test_a_release_is_complete_and_pip_installs_it(
             assert output(fresh / "bin" / program, "--version") == f"{program} {__version__}\n"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_extended", [False, True], ids=["new", "existing"])
 def test_a_key_signs_the_checksums_and_a_repository(
     whole_tree: Path, keyring: Keyring, tmp_path: Path, is_extended: bool

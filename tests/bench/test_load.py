@@ -74,13 +74,13 @@ def test_without_go_the_generator_is_python(
         generator.command("etcd", tmp_path)
 
 
+@pytest.mark.system
 def test_the_bench_needs_no_tool_of_developers() -> None:
     blocked = "import sys; sys.modules.update(pytest=None, grpc=None, hypothesis=None)"
     imports = "import tests.bench.__main__, tests.bench.growth"
     subprocess.run([sys.executable, "-c", f"{blocked}; {imports}"], check=True)
 
 
-@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.usefixtures("calm")
 def test_a_distant_put_takes_at_least_a_round_trip_and_a_sync(tmp_path: Path) -> None:
@@ -94,7 +94,6 @@ def test_a_distant_put_takes_at_least_a_round_trip_and_a_sync(tmp_path: Path) ->
     assert row.sample.p50_ms >= 10 + distance.SYNC_MS
 
 
-@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.usefixtures("calm")
 @pytest.mark.parametrize("language", ["go", "python"])

@@ -208,6 +208,7 @@ def test_an_answer_without_sense(client: Client, daemon: FakeDaemon, reply: Any)
         client.get("k")
 
 
+@pytest.mark.system
 def test_nobody_is_there(make_client: MakeClient, tmp_path: Path) -> None:
     with pytest.raises(library.NoDaemon, match="there is no such socket"):
         make_client(tmp_path / "nothing").get("k")
@@ -243,6 +244,7 @@ def test_a_transaction_that_only_reads_is_repeated(client: Client, daemon: FakeD
         client.txn([], [Get("k"), Put("k", "v")])
 
 
+@pytest.mark.system
 def test_a_restart_of_the_daemon_is_not_noticed(make_client: MakeClient, tmp_path: Path) -> None:
     """Not even by a write: it waits until the new daemon is there."""
     path = tmp_path / "raftd.sock"
@@ -263,6 +265,7 @@ def test_a_restart_of_the_daemon_is_not_noticed(make_client: MakeClient, tmp_pat
             assert len(second.asked("Put")) == 1
 
 
+@pytest.mark.system
 def test_a_daemon_that_does_not_come_back(make_client: MakeClient, tmp_path: Path) -> None:
     path = tmp_path / "raftd.sock"
     with make_client(path) as client:

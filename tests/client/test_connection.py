@@ -92,24 +92,28 @@ def test_call_and_stream(live_path: Path, node: FakeNode) -> None:
         assert connection.call(f"{protocol.NODE}.GetVersion") == version
 
 
+@pytest.mark.system
 def test_replies_in_pieces_and_several_at_once(path: Path) -> None:
     parts = [b'{"parameters":{"n":1},"contin', b'ues":true}\0{"parameters":{"n":2}}\0']
     with answering(path, replying(*parts)), Connection(path) as connection:
         assert list(connection.stream(PING)) == [{"n": 1}, {"n": 2}]
 
 
+@pytest.mark.system
 def test_a_missing_socket_is_reported(path: Path) -> None:
     with pytest.raises(NoDaemon, match="there is no such socket") as caught:
         Connection(path)
     assert caught.value.path == str(path)
 
 
+@pytest.mark.system
 def test_a_socket_below_a_file_is_reported_as_missing(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(NoDaemon, match="there is no such socket"):
         Connection(tmp_path / "file" / "raftd.sock")
 
 
+@pytest.mark.system
 def test_the_socket_of_a_killed_daemon_is_reported(path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(path))
@@ -117,11 +121,13 @@ def test_the_socket_of_a_killed_daemon_is_reported(path: Path) -> None:
         Connection(path)
 
 
+@pytest.mark.system
 def test_a_path_that_is_too_long_is_reported(tmp_path: Path) -> None:
     with pytest.raises(NoDaemon, match="at most 107 bytes"):
         Connection(tmp_path / ("x" * 120))
 
 
+@pytest.mark.system
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody who may not")
 def test_not_permitted(path: Path) -> None:
     script = (
@@ -144,6 +150,7 @@ def test_not_permitted_says_what_to_do(path: Path) -> None:
     assert "adduser USER raftd" in str(NotAdmitted(str(path)))
 
 
+@pytest.mark.system
 def test_no_answer_in_time_ends_the_connection(path: Path) -> None:
     with answering(path, hanging), Connection(path, timeout=0.05) as connection:
         with pytest.raises(TimedOut, match=r"within 0\.05 s"):
@@ -152,6 +159,7 @@ def test_no_answer_in_time_ends_the_connection(path: Path) -> None:
             connection.call(PING)
 
 
+@pytest.mark.system
 def test_a_server_that_does_not_read_times_out(path: Path) -> None:
     def reading_nothing(_: socket.socket) -> None:
         assert done.wait(10)
@@ -163,6 +171,7 @@ def test_a_server_that_does_not_read_times_out(path: Path) -> None:
         done.set()
 
 
+@pytest.mark.system
 def test_the_timeout_is_for_the_whole_reply(path: Path) -> None:
 
     def dripping(connection: socket.socket) -> None:
@@ -182,6 +191,7 @@ def test_the_timeout_is_for_the_whole_reply(path: Path) -> None:
         connection.call(PING)
 
 
+@pytest.mark.system
 def test_connecting_to_a_busy_daemon_times_out(path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
@@ -190,6 +200,7 @@ def test_connecting_to_a_busy_daemon_times_out(path: Path) -> None:
             Connection(path, timeout=0.05)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("reply", [b"", b'{"parameters":{"a":'])
 def test_a_daemon_that_ends_before_its_answer_is_reported(path: Path, reply: bytes) -> None:
     with (
@@ -200,6 +211,7 @@ def test_a_daemon_that_ends_before_its_answer_is_reported(path: Path, reply: byt
         connection.call(PING)
 
 
+@pytest.mark.system
 def test_the_reason_of_a_server_that_hangs_up_is_read(path: Path) -> None:
     """A server that refuses a connection answers before it is asked, and does not read."""
 
@@ -214,6 +226,7 @@ def test_the_reason_of_a_server_that_hangs_up_is_read(path: Path) -> None:
         assert caught.value.name == protocol.TOO_MANY_CONNECTIONS
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "reply",
     [
@@ -236,6 +249,7 @@ def test_an_invalid_reply_is_reported(path: Path, reply: bytes) -> None:
         connection.call(PING)
 
 
+@pytest.mark.system
 def test_an_endless_reply_is_reported(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol, "MAX_REPLY_BYTES", 1 << 20)
 
@@ -255,6 +269,7 @@ def test_an_endless_reply_is_reported(path: Path, monkeypatch: pytest.MonkeyPatc
         connection.call(PING)
 
 
+@pytest.mark.system
 def test_a_stream_can_bound_the_wait_for_each_reply(path: Path) -> None:
     def one_reply(connection: socket.socket) -> None:
         connection.sendall(b'{"parameters":{"n":1},"continues":true}\0')
@@ -270,6 +285,7 @@ def test_a_stream_can_bound_the_wait_for_each_reply(path: Path) -> None:
             next(stream)
 
 
+@pytest.mark.system
 def test_a_stream_that_is_left_closes_the_connection(path: Path) -> None:
     part = b'{"parameters":{"n":1},"continues":true}\0'
     with answering(path, replying(part, part)), Connection(path) as connection:
@@ -280,6 +296,7 @@ def test_a_stream_that_is_left_closes_the_connection(path: Path) -> None:
             connection.call(PING)
 
 
+@pytest.mark.system
 def test_calls_are_sent_as_varlink_defines_them(path: Path) -> None:
     calls: list[bytes] = []
 
@@ -296,6 +313,7 @@ def test_calls_are_sent_as_varlink_defines_them(path: Path) -> None:
     assert second == {"method": PING, "parameters": {}, "more": True}
 
 
+@pytest.mark.system
 def test_importing_it_needs_the_standard_library_only() -> None:
     script = "import sys, raftd.client as c; c.Client, c.Session; print(*sys.modules)"
     loaded = subprocess.run(

@@ -47,7 +47,6 @@ def test_a_key_and_its_past(client: Client) -> None:
     assert [event.text for event in client.history("app/", prefix=True, limit=2)] == [None, "green"]
 
 
-@pytest.mark.long
 def test_a_long_range_and_a_long_history(client: Client) -> None:
     names = [f"k{number:04}" for number in range(2500)]
     for begin in range(0, 2500, 500):
@@ -117,7 +116,6 @@ def real_node(tmp_path: Path) -> Iterator[Node]:
 
 
 @pytest.mark.system
-@pytest.mark.long
 def test_no_step_is_lost_while_a_node_is_restarted(
     make_client: MakeClient, real_node: Node
 ) -> None:

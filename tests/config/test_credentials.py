@@ -46,6 +46,7 @@ def test_a_name_that_cannot_be_in_a_certificate_is_refused(place: Path, name: st
     assert f"{name!r} cannot be used in a certificate" in refusal(files(place, "node1"), name)
 
 
+@pytest.mark.system
 def test_a_common_name_other_than_the_node_is_refused(place: Path) -> None:
     (place / "form").write_text("subjectAltName = DNS:node1\n")
     script = """
@@ -58,6 +59,7 @@ def test_a_common_name_other_than_the_node_is_refused(place: Path) -> None:
     )
 
 
+@pytest.mark.system
 def test_an_expired_certificate_gives_a_warning(place: Path) -> None:
     """The clock may be wrong, and may be corrected while the node runs."""
     (place / "form").write_text("subjectAltName = DNS:node1\n")
@@ -90,6 +92,7 @@ def test_a_certificate_from_another_authority_is_refused(place: Path) -> None:
     assert "peers would reject it" in refusal(own)
 
 
+@pytest.mark.system
 def test_a_certificate_for_servers_only_is_refused(place: Path) -> None:
     (place / "form").write_text("extendedKeyUsage = serverAuth\nsubjectAltName = DNS:node1\n")
     script = """
@@ -126,6 +129,7 @@ def test_a_key_from_systemd_is_accepted(place: Path) -> None:
     load(files(place, "node1"), "node1")
 
 
+@pytest.mark.system
 def test_a_key_with_a_password_is_refused_without_asking_for_it(place: Path) -> None:
     command = (
         "openssl ec -in node1.key -aes128 -passout pass:secret -out locked && mv locked node1.key"

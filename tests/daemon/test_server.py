@@ -96,6 +96,7 @@ def test_a_state_that_cannot_be_synced_is_deleted_and_ends_the_node(
     assert is_closed(config)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("number", "status"),
     [

@@ -65,6 +65,7 @@ def test_an_invalid_snapshot_is_reported_as_damage(
     assert line.exc_info is None
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("number", "status"),
     [

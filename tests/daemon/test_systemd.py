@@ -39,6 +39,7 @@ def told(systemd: socket.socket) -> list[str]:
     return messages
 
 
+@pytest.mark.system
 async def test_the_watchdog_is_fed_only_while_the_node_makes_progress(
     systemd: socket.socket,
     manager: ServiceManager,
@@ -60,6 +61,7 @@ async def test_the_watchdog_is_fed_only_while_the_node_makes_progress(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("microseconds", ["", "0", "soon"])
 async def test_without_a_watchdog_nothing_is_sent_to_systemd(
     systemd: socket.socket,
@@ -72,6 +74,7 @@ async def test_without_a_watchdog_nothing_is_sent_to_systemd(
     assert told(systemd) == []
 
 
+@pytest.mark.system
 async def test_the_status_line_is_sent_when_it_changes(
     systemd: socket.socket, manager: ServiceManager, autojump_clock: trio.testing.MockClock
 ) -> None:
@@ -92,12 +95,14 @@ async def test_without_systemd_the_status_is_not_computed(monkeypatch: pytest.Mo
         await manager.tell_status(lambda: pytest.fail("nobody reads it"))
 
 
+@pytest.mark.system
 def test_stopping_asks_for_more_time(systemd: socket.socket, manager: ServiceManager) -> None:
     manager.stopping(20.0)
     (message,) = told(systemd)
     assert message.splitlines() == ["STOPPING=1", "STATUS=stopping", "EXTEND_TIMEOUT_USEC=30000000"]
 
 
+@pytest.mark.system
 def test_a_reload_tells_systemd_when_it_began(
     systemd: socket.socket, manager: ServiceManager
 ) -> None:

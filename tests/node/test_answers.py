@@ -79,7 +79,6 @@ async def test_the_snapshot_has_the_results(autojump_clock: MockClock, tmp_path:
         assert await versions(host) == 2
 
 
-@pytest.mark.long
 async def test_a_write_that_is_not_in_the_snapshot_is_done_afterwards(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -93,7 +92,6 @@ async def test_a_write_that_is_not_in_the_snapshot_is_done_afterwards(
         assert await versions(old) == 1
 
 
-@pytest.mark.long
 async def test_a_write_that_comes_after_the_snapshot_is_not_sent_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -114,7 +112,6 @@ async def test_a_write_that_comes_after_the_snapshot_is_not_sent_again(
         assert await versions(host) == 1
 
 
-@pytest.mark.long
 async def test_a_write_is_done_once_although_the_snapshot_takes_two_attempts(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -139,7 +136,6 @@ async def test_a_write_is_done_once_although_the_snapshot_takes_two_attempts(
 # ---- what a transaction has read
 
 
-@pytest.mark.long
 async def test_what_a_transaction_has_read_is_in_the_history(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -150,7 +146,6 @@ async def test_what_a_transaction_has_read_is_in_the_history(
         assert (await swap).results[0].items[0].value == b"old"
 
 
-@pytest.mark.long
 async def test_revision_and_success_are_known_although_the_history_was_trimmed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -161,7 +156,6 @@ async def test_revision_and_success_are_known_although_the_history_was_trimmed(
         assert await versions(host) == 1
 
 
-@pytest.mark.long
 async def test_a_transaction_that_has_changed_nothing_can_be_tried_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -95,7 +95,6 @@ async def test_a_new_cluster_has_all_features_when_its_last_member_answers(
         assert {context(host).level for host in cluster.hosts.values()} == {features.SUPPORTED}
 
 
-@pytest.mark.long
 async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with three(tmp_path) as (_, leader, *_others):
         before = leader.node.core.state.log.last_index
@@ -103,7 +102,6 @@ async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_p
         assert leader.node.core.state.log.last_index == before
 
 
-@pytest.mark.long
 async def test_a_hash_goes_on_after_a_restart(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with three(tmp_path) as (cluster, leader, *_):
         before = context(leader).hash
@@ -142,7 +140,6 @@ async def test_a_node_with_another_state_stops_serving(
         await until(lambda: cluster[bad.name].node.core.health.wrong_state is not None)
 
 
-@pytest.mark.long
 async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 91"""
     async with three(tmp_path) as (cluster, leader, bad, _):
@@ -169,7 +166,6 @@ async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: 
         assert await cluster[bad.name].get("k3") == "newer"
 
 
-@pytest.mark.long
 async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -192,7 +188,6 @@ async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
         assert await bad.get("k3", timeout=30) == "v"
 
 
-@pytest.mark.long
 async def test_an_own_snapshot_that_stays_is_not_taken_for_the_leaders(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -244,7 +239,6 @@ async def test_no_piece_behind_the_end(autojump_clock: MockClock, tmp_path: Path
         assert len(rest.data) == 3
 
 
-@pytest.mark.long
 async def test_a_leader_with_another_state_gives_up(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -264,7 +258,6 @@ async def test_a_leader_with_another_state_gives_up(
         await checked(cluster)
 
 
-@pytest.mark.long
 async def test_two_of_two_differ_and_nobody_is_stopped(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -284,7 +277,6 @@ async def test_two_of_two_differ_and_nobody_is_stopped(
         assert caplog.text.count("no majority agrees") == 1
 
 
-@pytest.mark.long
 async def test_a_feature_waits_for_the_last_old_member(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -338,7 +330,6 @@ async def test_the_directory_says_so_before_the_entry_is_there(
         assert leader.disk.document.format == 4
 
 
-@pytest.mark.long
 async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -369,7 +360,6 @@ async def tables_compared(cluster: Cluster) -> int:
     return found().pop()
 
 
-@pytest.mark.long
 async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -392,7 +382,6 @@ async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
         assert await cluster[bad.name].get("k3") == "v"
 
 
-@pytest.mark.long
 async def test_a_node_that_was_away_is_told_when_it_is_back(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

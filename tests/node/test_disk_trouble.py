@@ -89,7 +89,6 @@ async def test_a_stalled_disk_costs_leadership(autojump_clock: MockClock, tmp_pa
         assert await leader.get("c") == "3"
 
 
-@pytest.mark.long
 async def test_what_the_watchdog_asks_saves_that_do_not_end_and_an_algorithm_nobody_calls(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -203,7 +202,6 @@ def test_a_state_is_replaced_when_no_file_is_left(tmp_path: Path) -> None:
             store.apply([Committed(2, 1, 0, None)])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [ENOSPC, EDQUOT])
 async def test_a_received_snapshot_without_space_for_the_state_is_waited_for(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
@@ -230,7 +228,6 @@ async def test_a_received_snapshot_without_space_for_the_state_is_waited_for(
         assert await cluster["n3"].get("k299") == "v" * 500
 
 
-@pytest.mark.long
 async def test_a_received_snapshot_that_cannot_be_copied_ends_the_node(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

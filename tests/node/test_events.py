@@ -94,7 +94,6 @@ async def test_stalled_disk_is_named_while_the_write_lasts_and_after(tmp_path, a
         assert (await last_change(one)).cause.text.endswith("took 5.0 s")
 
 
-@pytest.mark.long
 async def test_flapping_follower_neither_blames_the_leader_nor_fills_the_record(
     tmp_path, autojump_clock
 ):

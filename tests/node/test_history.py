@@ -115,7 +115,6 @@ async def test_no_state_before_the_snapshot_once_the_log_is_shorter(
         assert len(items(tmp_path, (await bytes_of(leader, end + 1))[1])) == end - 1
 
 
-@pytest.mark.long
 async def test_a_tail_stays_for_followers_that_are_a_little_behind(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -146,7 +145,6 @@ async def test_nothing_applied_nothing_taken(autojump_clock: MockClock, tmp_path
             await cluster["n1"].node.take_snapshot()
 
 
-@pytest.mark.long
 async def test_a_dead_follower_does_not_let_the_log_grow(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -390,7 +390,6 @@ async def test_the_last_one_is_not_drained(autojump_clock: MockClock, tmp_path: 
         assert leader.role is Role.LEADER
 
 
-@pytest.mark.long
 async def test_a_higher_priority_takes_over(autojump_clock: MockClock, tmp_path: Path) -> None:
     """Not at once: it has to have been up for a while. And one of priority 0 never leads."""
     async with running(tmp_path, priorities={"n1": 0, "n2": 1, "n3": 5}) as cluster:

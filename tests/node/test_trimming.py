@@ -38,7 +38,6 @@ def kept(host: Host) -> int:
     return int(size)
 
 
-@pytest.mark.long
 async def test_only_so_much_is_kept(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -72,7 +71,6 @@ async def test_only_so_much_is_kept(
         assert not [entry for entry in entries if entry.what.startswith("trim")]
 
 
-@pytest.mark.long
 async def test_it_is_kept_for_so_long_and_a_new_leader_goes_on(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -112,7 +110,6 @@ async def test_a_transaction_through_any_node_returns_what_it_has_read(
             assert [item.value for item in new.items] == [b"%d" % number]
 
 
-@pytest.mark.long
 async def test_steps_have_pauses_unless_trimming_is_far_behind(
     autojump_clock, tmp_path, monkeypatch
 ):

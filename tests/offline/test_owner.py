@@ -104,7 +104,6 @@ def test_a_recovery_moves_nothing_into_a_directory_of_root(
     assert [path.name for path in secret.parent.iterdir()] == [secret.name]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("owner", [SERVICE, STRANGER])
 def test_new_files_belong_to_the_owner_of_the_directory(directory: Path, owner: int) -> None:
     give(directory, owner)
@@ -114,7 +113,6 @@ def test_new_files_belong_to_the_owner_of_the_directory(directory: Path, owner: 
     assert owners(directory) == {owner}
 
 
-@pytest.mark.long
 def test_backups_can_be_where_only_root_has_access(
     directory: Path, place: Path, tmp_path: Path
 ) -> None:

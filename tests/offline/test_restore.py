@@ -261,7 +261,7 @@ def test_hosts_whose_configurations_differ(etc: Path, tmp_path: Path) -> None:
     assert len({node.cluster_id(data / name) for name in NEW}) == 1
 
 
-@pytest.mark.long
+@pytest.mark.system
 def test_raftctl_runs_raftd(etc: Path, tmp_path: Path) -> None:
     raftctl = Path(sys.executable).with_name("raftctl")
     if not raftctl.exists():

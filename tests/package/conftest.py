@@ -1,7 +1,7 @@
 """Machines with the package: `host` has it installed, and `cluster` runs node1, node2 and node3.
 
 `make test-system` builds the package and runs these tests. If machines cannot be booted here, the
-tests are skipped, with the reason.
+tests are skipped, with the reason. If RAFTD_TESTS_REQUIRED is set, as in CI, the run fails instead.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import pytest
 from tests.package import debian
 from tests.package.hosts import Hosts
 from tests.package.machine import Machine
+from tests.upgrade import history
 
 _HERE = Path(__file__).parent
 _LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_reboot"}
@@ -33,13 +34,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     reason = debian.why_not()
     for item in items:
         if _HERE in item.path.parents:
-            item.add_marker(pytest.mark.system)
-            item.add_marker(pytest.mark.timeout(1200))  # the first ones download Debian
             # Each process of tests installs the package once in each system that it tests.
             suite = item.callspec.params["system"] if isinstance(item, pytest.Function) else ""
             item.add_marker(pytest.mark.xdist_group(f"{item.path.stem} {suite}"))
             if suite != debian.SUITES[0] and item.path.stem in _LONG_ON_LATER_SYSTEMS:
                 item.add_marker(pytest.mark.long)
+            if reason is not None and os.environ.get(history.REQUIRED):
+                raise pytest.UsageError(f"the package cannot be tested: {reason}")
             if reason is not None:
                 item.add_marker(pytest.mark.skip(reason=reason))
 

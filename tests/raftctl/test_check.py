@@ -57,6 +57,7 @@ def test_a_single_node_is_ok(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert raftctl("status", "--check").code == 0
 
 
+@pytest.mark.system
 def test_no_node_is_critical(raftctl: Raftctl) -> None:
     result = raftctl("status", "--check")
     assert (result.code, result.err) == (2, "")

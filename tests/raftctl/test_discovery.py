@@ -41,6 +41,7 @@ def _asked(raftctl: Raftctl, *words: str) -> str:
     return result.text.split()[-1]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("place", ["system", "run/raftd"])
 def test_the_only_node_on_the_host_is_used(host: Host, raftctl: Raftctl, place: str) -> None:
     host.start(place, "node1")
@@ -48,6 +49,7 @@ def test_the_only_node_on_the_host_is_used(host: Host, raftctl: Raftctl, place: 
     assert _asked(raftctl) == f"{place}:node1"
 
 
+@pytest.mark.system
 def test_without_a_node_the_message_names_raftd_init(host: Host, raftctl: Raftctl) -> None:
     result = raftctl("status")
     assert result.code == 3
@@ -75,6 +77,7 @@ def _units(host: Host, **states: str) -> None:
     _program(host, "systemctl", f'test "$1" = show && cat {host.directory}/units')
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("state", "sentence"),
     [
@@ -97,6 +100,7 @@ def test_the_state_of_the_unit_explains_why_a_node_does_not_run(
     )
 
 
+@pytest.mark.system
 def test_a_node_that_is_set_up_but_was_never_started_is_named(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +112,7 @@ def test_a_node_that_is_set_up_but_was_never_started_is_named(
     assert "raftd@node7 is stopped: `systemctl start raftd@node7`" in raftctl("status").err
 
 
+@pytest.mark.system
 def test_a_unit_that_has_failed_is_told_first(host: Host, raftctl: Raftctl) -> None:
     _units(host, node1="inactive dead", node2="failed failed")
     result = raftctl("status")
@@ -117,6 +122,7 @@ def test_a_unit_that_has_failed_is_told_first(host: Host, raftctl: Raftctl) -> N
     )
 
 
+@pytest.mark.system
 def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,6 +133,7 @@ def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
     assert "`raftd init` sets one up" in raftctl("status").err
 
 
+@pytest.mark.system
 def test_one_of_several_nodes_has_to_be_named(host: Host, raftctl: Raftctl) -> None:
     host.start("system", "node2")
     host.start("system", "node1")
@@ -158,6 +165,7 @@ def test_nodes_with_the_same_name_are_told_apart_by_their_sockets(
     )
 
 
+@pytest.mark.system
 def test_the_socket_option_wins_over_node_option_and_environment(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -170,6 +178,7 @@ def test_the_socket_option_wins_over_node_option_and_environment(
     assert _asked(raftctl, "--socket", str(far.path), "--node", "node1") == "far:node3"
 
 
+@pytest.mark.system
 def test_the_last_node_option_wins(host: Host, raftctl: Raftctl) -> None:
     host.start("system", "node1")
     host.start("system", "node2")
@@ -177,6 +186,7 @@ def test_the_last_node_option_wins(host: Host, raftctl: Raftctl) -> None:
     assert result.text.split()[-1] == "system:node2"
 
 
+@pytest.mark.system
 def test_a_node_that_does_not_run_is_reported_with_those_that_do(
     host: Host, raftctl: Raftctl
 ) -> None:
@@ -194,6 +204,7 @@ def test_an_invalid_node_name_is_a_usage_error(host: Host, raftctl: Raftctl, nam
     assert "\x1b" not in result.err
 
 
+@pytest.mark.system
 def test_nodes_with_an_inaccessible_socket_are_ignored(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,6 +214,7 @@ def test_nodes_with_an_inaccessible_socket_are_ignored(
     assert _asked(raftctl) == "run/raftd:mine"
 
 
+@pytest.mark.system
 def test_nodes_of_the_system_are_found_without_a_runtime_directory(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,7 +48,6 @@ def test_a_frozen_daemon(daemon, raftctl):
     assert codes(raftctl, "--config", "node1.toml", timeout="0.5") == ["node-silent"]
 
 
-@pytest.mark.long
 @pytest.mark.system
 def test_without_a_daemon_it_checks_the_files(raftctl, tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", [sys.executable])

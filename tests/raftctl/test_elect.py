@@ -51,6 +51,7 @@ def host(systemctl: Path) -> Iterator[Host]:
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "shown, code, sentence",
     [
@@ -123,6 +124,7 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
     assert not nothing.has_ended, "systemd did not answer, so it may run"
 
 
+@pytest.mark.system
 def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\necho $*\n")
     command = host.begin("show", "app")
@@ -131,6 +133,7 @@ def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
     assert command.close() == "show app\n"
 
 
+@pytest.mark.system
 def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\nexec sleep 60\n")
     command = host.begin("stop", "app")
@@ -139,6 +142,7 @@ def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
     assert command.has_ended()
 
 
+@pytest.mark.system
 def test_a_command_that_cannot_be_started_says_nothing(
     host: Host, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -157,6 +161,7 @@ def test_sigterm_ends_a_pause(host: Host) -> None:
     assert host.must_end
 
 
+@pytest.mark.system
 def test_a_unit_without_a_known_control_group_is_killed_by_systemd(
     host: Host, systemctl: Path, tmp_path: Path
 ) -> None:
@@ -167,6 +172,7 @@ def test_a_unit_without_a_known_control_group_is_killed_by_systemd(
     assert (tmp_path / "asked").read_text() == "kill --kill-whom=all --signal=KILL app.service\n"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("result", "job", "is_stopped"),
     [

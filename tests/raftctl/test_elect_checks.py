@@ -108,12 +108,14 @@ def probe():
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
+@pytest.mark.system
 def test_a_command_passes_with_status_0(probe):
     assert probe("command", "true") == ""
     assert probe("command", "exit 3") == "status 3"
     assert probe("command", "echo sick >&2; false") == "sick"
 
 
+@pytest.mark.system
 def test_a_command_that_hangs_is_killed_with_its_children(probe):
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)
@@ -123,6 +125,7 @@ def test_a_command_that_hangs_is_killed_with_its_children(probe):
     os.close(reader)
 
 
+@pytest.mark.system
 def test_a_port_must_accept_connections(probe):
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
@@ -133,6 +136,7 @@ def test_a_port_must_accept_connections(probe):
         assert probe("http", f"http://{address}", 0.2) == "no answer in 0.2 s"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("status, failure", [(200, ""), (301, ""), (503, "HTTP status 503")])
 def test_a_url_must_answer_without_an_error(probe, status, failure):
     class Handler(BaseHTTPRequestHandler):

@@ -64,6 +64,7 @@ def test_only_mac_addresses_are_taken_from_the_file_of_an_address(tmp_path):
     assert found == [["02:00:00:00:00:0a"], [], []]
 
 
+@pytest.mark.system
 def test_a_process_in_a_directory_is_named(tmp_path):
     with subprocess.Popen(["cat"], cwd=tmp_path, stdin=subprocess.PIPE) as process:
         assert users_of(str(tmp_path)) == [f"cat {process.pid}"]

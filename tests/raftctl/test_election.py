@@ -64,7 +64,6 @@ def test_a_unit_stays_where_it_is_unless_there_is_a_reason() -> None:
 # ---- one host after the other
 
 
-@pytest.mark.long
 def test_the_next_host_takes_over_when_the_unit_fails(world: World) -> None:
     world["node1"].end("signal")
     assert gap(world) < 0.5
@@ -74,7 +73,6 @@ def test_the_next_host_takes_over_when_the_unit_fails(world: World) -> None:
     assert [each.node for each in world.queue()] == ["node2", "node3", "node1"]
 
 
-@pytest.mark.long
 def test_the_others_learn_who_runs_the_unit_when_there_is_a_quorum_again(world: World) -> None:
     world.can_write = False
     world["node1"].end("signal")
@@ -85,7 +83,6 @@ def test_the_others_learn_who_runs_the_unit_when_there_is_a_quorum_again(world: 
     assert world.states()["node2"] == RUNS
 
 
-@pytest.mark.long
 def test_a_stopped_service_gives_the_lock_back_after_the_unit_has_stopped(world: World) -> None:
     world["node1"].stop_s = 40
     world["node1"].stop_elect()
@@ -97,7 +94,6 @@ def test_a_stopped_service_gives_the_lock_back_after_the_unit_has_stopped(world:
     assert world["node1"].process.has_ended
 
 
-@pytest.mark.long
 def test_a_host_that_is_cut_off_stops_the_unit_in_time(world: World) -> None:
     world["node1"].cut()
     world.run(6)
@@ -109,7 +105,6 @@ def test_a_host_that_is_cut_off_stops_the_unit_in_time(world: World) -> None:
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("systemd_hangs", [False, True])
 def test_a_unit_that_does_not_stop_is_killed_in_time(world: World, systemd_hangs: bool) -> None:
     world["node1"].stop_s = 1000
@@ -125,7 +120,6 @@ def test_a_unit_that_does_not_stop_is_killed_in_time(world: World, systemd_hangs
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_a_unit_is_killed_in_time_if_no_process_can_be_started(world: World) -> None:
     """The host has no memory or process number left, so there is no systemctl."""
     world["node1"].can_fork = False
@@ -134,7 +128,6 @@ def test_a_unit_is_killed_in_time_if_no_process_can_be_started(world: World) -> 
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_an_address_leaves_with_its_unit_even_if_systemd_has_not_answered_before(
     make_world,
 ) -> None:
@@ -153,7 +146,6 @@ def test_an_address_leaves_with_its_unit_even_if_systemd_has_not_answered_before
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_if_raftctl_is_killed_the_unit_goes_on_and_is_guarded_again(world: World) -> None:
     lease = world.queue()[0].lease
     world["node1"].kill_elect()
@@ -165,7 +157,6 @@ def test_if_raftctl_is_killed_the_unit_goes_on_and_is_guarded_again(world: World
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_a_killed_raftctl_that_cannot_resume_stops_the_unit_in_time(world: World) -> None:
     world["node1"].cut()
     world.run(3)
@@ -174,7 +165,6 @@ def test_a_killed_raftctl_that_cannot_resume_stops_the_unit_in_time(world: World
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_a_unit_keeps_the_lock_until_it_has_stopped_although_raftctl_is_killed(
     world: World,
 ) -> None:
@@ -196,7 +186,6 @@ def test_a_lock_that_is_broken_stops_the_unit(world: World) -> None:
     assert "stops app.service, because the lock is lost: it hangs" in world["node1"].said
 
 
-@pytest.mark.long
 def test_a_lock_may_have_been_taken_away_so_the_unit_is_killed_soon(world: World) -> None:
     world["node1"].stop_s = 1000
     world.lease("close", world.queue()[0].lease, "its key was deleted")
@@ -206,7 +195,6 @@ def test_a_lock_may_have_been_taken_away_so_the_unit_is_killed_soon(world: World
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_without_power_another_host_takes_over(world: World) -> None:
     world["node1"].power_off()
     world.run(LEASE_S)
@@ -220,7 +208,6 @@ def test_without_power_another_host_takes_over(world: World) -> None:
 # ---- when raftctl starts
 
 
-@pytest.mark.long
 def test_a_unit_that_runs_already_goes_on_if_no_other_host_has_the_lock(make_world) -> None:
     world = make_world("node1")
     world["node1"].start()
@@ -230,7 +217,6 @@ def test_a_unit_that_runs_already_goes_on_if_no_other_host_has_the_lock(make_wor
     assert (world.running(), world["node1"].starts) == (["node1"], 1)
 
 
-@pytest.mark.long
 def test_a_unit_that_is_started_by_hand_is_stopped_if_another_host_has_the_lock(
     world: World,
 ) -> None:
@@ -241,7 +227,6 @@ def test_a_unit_that_is_started_by_hand_is_stopped_if_another_host_has_the_lock(
     assert "stops app.service here, because node1 runs app.service" in world["node2"].said
 
 
-@pytest.mark.long
 def test_a_unit_that_is_started_by_hand_on_a_host_that_is_cut_off_is_stopped(world: World) -> None:
     world["node2"].cut()
     world.run(20)
@@ -251,7 +236,6 @@ def test_a_unit_that_is_started_by_hand_on_a_host_that_is_cut_off_is_stopped(wor
     assert world.running() == ["node1"]
 
 
-@pytest.mark.long
 def test_a_unit_that_runs_already_is_stopped_if_nobody_knows_who_has_the_lock(make_world) -> None:
     world = make_world("node1")
     world["node1"].start()
@@ -267,7 +251,6 @@ def test_a_unit_that_runs_already_is_stopped_if_nobody_knows_who_has_the_lock(ma
 # ---- administrators
 
 
-@pytest.mark.long
 def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
     wish(world, "node3")
     world.run(3)
@@ -277,7 +260,6 @@ def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
     assert world.running() == ["node3"]
 
 
-@pytest.mark.long
 def test_a_wish_for_a_node_that_does_not_wait_is_forgotten(world: World) -> None:
     world["node3"].stop_elect()
     world.run(1)
@@ -299,7 +281,6 @@ def test_a_drained_node_runs_the_unit_only_if_no_other_can(world: World) -> None
 # ---- a unit that fails
 
 
-@pytest.mark.long
 def test_a_unit_that_fails_on_one_host_settles_on_another(world: World) -> None:
     world["node2"].lives_s = 0.5
     world["node1"].end("exit-code")
@@ -308,7 +289,7 @@ def test_a_unit_that_fails_on_one_host_settles_on_another(world: World) -> None:
     assert world["node2"].starts == 1
 
 
-@pytest.mark.long
+@pytest.mark.long  # 800 virtual seconds take over 10 s
 def test_a_unit_that_fails_everywhere_is_started_less_and_less_often(world: World) -> None:
     for machine in world.machines.values():
         machine.lives_s = 0.5

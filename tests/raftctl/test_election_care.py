@@ -56,7 +56,6 @@ def last_move(world):
 # ---- sets and times
 
 
-@pytest.mark.long
 def test_leftover_processes_are_killed_before_the_lock_is_released(three):
     world = three()
     world["node1"].has_leftovers = world["node1"].disk_hangs = True
@@ -69,7 +68,6 @@ def test_leftover_processes_are_killed_before_the_lock_is_released(three):
     assert last_move(world) == ("node3", "node1", "an administrator has moved it")
 
 
-@pytest.mark.long
 def test_hosts_that_elect_different_units_with_one_address_exclude_each_other(make_world):
     world = make_world("node1", "node2")
     world["node2"].elected = "other.service"
@@ -92,7 +90,6 @@ def test_only_the_holder_lets_units_start_and_not_while_it_stops_them(three):
     assert not any(world[node].files.permits() for node in NODES)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("margins", [USUAL, FAST, SLOW])
 def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hangs(three, margins):
     world = three(margins, CHECK._replace(timeout_s=1000))
@@ -109,7 +106,6 @@ def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hang
     assert world.running() == []
 
 
-@pytest.mark.long
 def test_a_planned_stop_may_take_longer_than_the_ttl(three):
     world = three(FAST)
     world["node1"].stop_s = 20
@@ -118,7 +114,6 @@ def test_a_planned_stop_may_take_longer_than_the_ttl(three):
     assert (world.running(), world["node1"].result) == (["node2"], "success")
 
 
-@pytest.mark.long
 def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases(three):
     world = three()
     for node in NODES:
@@ -141,7 +136,6 @@ def test_a_refusing_agent_stops_its_unit(make_world):
     assert world.running() == []
 
 
-@pytest.mark.long
 def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
     world = three()
     world["node1"].file_state = "enabled"
@@ -154,7 +148,6 @@ def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
 # ---- checks and standbys
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("status, why", [(1, "status 1"), (None, "no answer in 2 s")])
 def test_a_frozen_service_is_killed_and_moves(three, status, why):
     world = three(check=CHECK)
@@ -171,7 +164,6 @@ def test_a_frozen_service_is_killed_and_moves(three, status, why):
     assert last_move(world) == ("node2", "node1", f"has failed (check: {why})")
 
 
-@pytest.mark.long
 def test_failures_do_not_count_during_the_grace_time(three):
     world = three(check=CHECK)
     world["node2"].check_status = 1
@@ -182,7 +174,6 @@ def test_failures_do_not_count_during_the_grace_time(three):
     assert world.states()["node2"].startswith(BROKEN)
 
 
-@pytest.mark.long
 def test_a_slow_restart_by_hand_has_the_grace_time_too(three):
     world = three(check=CHECK)
     holder = world["node1"]
@@ -193,7 +184,6 @@ def test_a_slow_restart_by_hand_has_the_grace_time_too(three):
     assert world.running() == ["node1"]
 
 
-@pytest.mark.long
 def test_an_address_moves_only_to_a_host_whose_check_passes(three):
     world = three(check=CHECK._replace(standby=True))
     for node in reversed(NODES):
@@ -205,7 +195,6 @@ def test_an_address_moves_only_to_a_host_whose_check_passes(three):
     assert (world.running(), world["node2"].starts) == (["node3"], 0)
 
 
-@pytest.mark.long
 def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it(three):
     world = three()
     world["node2"].lives_s = world["node3"].lives_s = 0.05
@@ -247,7 +236,6 @@ def world(three):
     return world
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["cut", "stop_elect", "kill_elect"])
 def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(world, fault):
     holder = world["node1"]
@@ -265,7 +253,6 @@ def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(
     assert world.running() in (["node2"], ["node3"])
 
 
-@pytest.mark.long
 def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
     world["node1"].power_off()
     world.run(60)
@@ -279,7 +266,6 @@ def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
     assert world.running() == ["node1"]
 
 
-@pytest.mark.long
 def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
     world["node1"].power_off()
     world.lease("revoke", held(world).lease)

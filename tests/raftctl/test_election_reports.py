@@ -74,7 +74,6 @@ def test_a_holder_reports_what_does_not_run_and_what_could_not_start_again(three
         assert (f"`systemctl start {ADDRESS}`" in said.settings) == is_unstarted
 
 
-@pytest.mark.long
 def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(three, monkeypatch):
     world = three()
     failure = "has failed (/usr/bin/app is missing)"
@@ -89,7 +88,6 @@ def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(thre
     assert (world.running(), last_move(world)[2]) == (["node3"], failure)
 
 
-@pytest.mark.long
 def test_each_phase_is_reported_and_a_crash_loop_is_one_restart(three):
     world = three()
     first, second = world["node1"], world["node2"]
@@ -110,7 +108,6 @@ def test_each_phase_is_reported_and_a_crash_loop_is_one_restart(three):
     assert (report(world, "node2").phase, world.get(f"{HOLDERS}{UNIT}")) == ("starting", b"node2")
 
 
-@pytest.mark.long
 def test_a_holder_goes_on_and_a_standby_queues_again_after_their_disks_have_stalled(three):
     world = three()
     for node in ("node1", "node2"):
@@ -140,7 +137,6 @@ def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
     assert world.running() == ["node2"]
 
 
-@pytest.mark.long
 def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
     world = three(FENCED)
     for machine in world.machines.values():
@@ -152,7 +148,6 @@ def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
     assert (world.running(), world["node1"].watchdog.resets) == (["node3"], 0)
 
 
-@pytest.mark.long
 def test_a_move_after_the_stop_of_a_keeper_is_no_failover(three):
     world = three(FENCED)
     world["node1"].watchdog.must_end = True
@@ -161,7 +156,6 @@ def test_a_move_after_the_stop_of_a_keeper_is_no_failover(three):
     assert (move.before, move.node, move.is_failover) == ("node1", "node2", False)
 
 
-@pytest.mark.long
 def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
     world = three()
     holder = world["node1"]
@@ -181,7 +175,6 @@ def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
     assert holder.files.fence == holder.until
 
 
-@pytest.mark.long
 def test_a_hold_lifts_the_fence_and_its_end_restores_it(three):
     world = three(FENCED)
     holder = world["node1"]
@@ -198,7 +191,6 @@ def test_a_hold_lifts_the_fence_and_its_end_restores_it(three):
 # ---- preferred hosts
 
 
-@pytest.mark.long
 def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
     world = three()
     prefer(world, "node3", "node1")
@@ -212,7 +204,6 @@ def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
     assert (world.running(), world["node3"].starts) == (["node2"], 1)
 
 
-@pytest.mark.long
 def test_a_better_host_does_not_interrupt_a_start(three):
     world = three()
     world["node2"].start_s = 10
@@ -223,7 +214,6 @@ def test_a_better_host_does_not_interrupt_a_start(three):
     assert (world.running(), world["node3"].starts) == (["node2"], 0)
 
 
-@pytest.mark.long
 def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
     world = three()
     wish(world, "node3")
@@ -239,7 +229,6 @@ def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
     assert [each.starts for each in world.machines.values()] == [1, 0, 2]
 
 
-@pytest.mark.long
 def test_a_set_returns_when_the_better_host_has_been_fit_long_enough(three):
     world = three()
     prefer(world, "node2", after_s=20)

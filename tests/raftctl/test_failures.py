@@ -191,12 +191,14 @@ def test_every_exit_code_is_in_the_help(raftctl: Raftctl) -> None:
     assert set(exit_codes.MEANINGS) == set(exit_codes.ExitCode)
 
 
+@pytest.mark.system
 def test_a_missing_socket_ends_with_3(raftctl: Raftctl, tmp_path: Path) -> None:
     result = raftctl("--socket", str(tmp_path / "x.sock"), "status")
     assert result.code == 3
     assert result.err == f"raftctl: no raftd at {tmp_path}/x.sock: there is no such socket\n"
 
 
+@pytest.mark.system
 def test_the_socket_of_a_dead_daemon_ends_with_3(raftctl: Raftctl, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(tmp_path / "x.sock"))
@@ -232,6 +234,7 @@ def test_an_empty_socket_option_is_a_usage_error(raftctl: Raftctl) -> None:
     )
 
 
+@pytest.mark.system
 def test_a_failed_connection_is_reported_in_the_systems_words(
     raftctl: Raftctl, tmp_path: Path
 ) -> None:
@@ -245,6 +248,7 @@ def test_a_failed_connection_is_reported_in_the_systems_words(
     )
 
 
+@pytest.mark.system
 def test_a_socket_path_that_is_too_long_is_reported(raftctl: Raftctl) -> None:
     result = raftctl("--socket", "/" + "x" * 200, "status")
     assert result.code == 3

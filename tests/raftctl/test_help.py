@@ -66,6 +66,7 @@ def test_each_example_is_understood(raftctl: Raftctl, path, monkeypatch) -> None
         assert (result.code, result.err, bool(reached)) == (0, "", True), words
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("path", _OF_THE_NODE, ids=" ".join)
 def test_examples_get_as_far_as_the_node(raftctl: Raftctl, path: tuple[str, ...]) -> None:
     for words in _examples(raftctl, path):

@@ -87,12 +87,10 @@ def _store(daemon, keys):
     }
 
 
-@pytest.mark.long
 def test_a_key_is_inserted_as_one_word(shell):
     assert shell.enter("raftctl kv get od\t") == ["kv", "get", ODD]
 
 
-@pytest.mark.long
 def test_however_its_beginning_was_typed(shell):
     for typed, key in {
         "host:8\t": "host:80=a@b c",
@@ -106,14 +104,12 @@ def test_however_its_beginning_was_typed(shell):
         assert shell.enter(f"raftctl kv get {typed}") == ["kv", "get", key], typed
 
 
-@pytest.mark.long
 def test_commands_options_and_files(shell):
     (shell.directory / "a file").touch()
     words = shell.enter("raftctl --outp\tj\tkv pu\tk --file a\t")
     assert words == ["--output", "json", "kv", "put", "k", "--file", "a file"]
 
 
-@pytest.mark.long
 def test_what_quoting_cannot_protect_is_not_offered(shell, daemon):
     for key in ("--file=secret", "~root", "=ls", "a`touch marker`", "a\\;b", "a\nplain,b"):
         _store(daemon, [key, "good"])

@@ -233,6 +233,7 @@ def test_version_prints_the_versions_of_client_and_daemon(
     assert found == {"client": __version__, "daemon": "0.1.0", "node": "node1"}
 
 
+@pytest.mark.system
 def test_version_without_a_daemon(raftctl: Raftctl) -> None:
     result = raftctl("version")
     assert (result.code, result.text) == (3, f"raftctl  {__version__}\n")

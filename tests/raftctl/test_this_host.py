@@ -27,6 +27,7 @@ def write(file: Path, text: str, mode: int = 0o755) -> None:
     file.chmod(mode)
 
 
+@pytest.mark.system
 def test_checks_run_in_order_until_one_fails(
     checks: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -39,6 +40,7 @@ def test_checks_run_in_order_until_one_fails(
     assert Host().failing_check() is None
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("text", "mode", "problem"),
     [
@@ -53,6 +55,7 @@ def test_a_check_that_cannot_run_has_failed(
     assert f"{checks}/web {problem}" in (Host().failing_check() or "")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("logind", "systemd", "expected"),
     [("b false", "running", False), ("b true", "running", True), ("", "stopping", True)],
@@ -75,6 +78,7 @@ def test_only_one_raftctl_works_on_a_host(tmp_path: Path, monkeypatch: pytest.Mo
     assert second.is_alone()
 
 
+@pytest.mark.system
 def test_apt_is_noticed_and_cannot_begin_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

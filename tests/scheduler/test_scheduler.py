@@ -15,6 +15,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from raftd.scheduler.scheduler import CANCELLED_TIMERS, Scheduler
 
 
+@pytest.mark.system
 async def test_calls_from_another_thread_are_made_in_their_order(scheduler: Scheduler) -> None:
     made: list[int] = []
     done = trio.Event()
@@ -64,6 +65,7 @@ async def test_soon_is_once_however_often_it_is_asked_for(scheduler: Scheduler) 
     assert made == [1]
 
 
+@pytest.mark.system
 async def test_a_call_that_repeats_itself_leaves_time_for_others(scheduler: Scheduler) -> None:
     calls = 0
 
@@ -130,6 +132,7 @@ async def test_a_socket_is_read_until_it_is_forgotten(scheduler: Scheduler) -> N
     assert received == [b"a", b"b"]
 
 
+@pytest.mark.system
 async def test_a_task_that_is_cancelled_waits_for_its_thread(scheduler: Scheduler) -> None:
     """A write to the disk is never abandoned: what comes next would meet it."""
     go_on, made = threading.Event(), []
@@ -151,12 +154,14 @@ async def test_a_task_that_is_cancelled_waits_for_its_thread(scheduler: Schedule
         go_on.set()
 
 
+@pytest.mark.system
 async def test_threads_do_not_wait_for_each_other(scheduler: Scheduler) -> None:
     barrier = threading.Barrier(3, timeout=20)
     promises = [scheduler.in_thread(barrier.wait) for _ in range(3)]
     assert sorted([await promise for promise in promises]) == [0, 1, 2]
 
 
+@pytest.mark.system
 async def test_an_error_in_a_thread_goes_to_the_caller(scheduler: Scheduler) -> None:
     with pytest.raises(ValueError, match="invalid literal"):
         await scheduler.in_thread(int, "x")
@@ -205,6 +210,7 @@ async def test_an_unexpected_error_ends_the_node(fail: Callable[[Scheduler], obj
             await trio.sleep(20)
 
 
+@pytest.mark.system
 async def test_after_an_error_a_task_that_waits_for_a_thread_ends_with_it() -> None:
     """Else a node whose disk has failed would never exit."""
     go_on, made = threading.Event(), []
@@ -237,6 +243,7 @@ async def test_after_an_error_a_task_that_waits_for_a_thread_ends_with_it() -> N
     assert made == ["first", "second"]
 
 
+@pytest.mark.system
 async def test_threads_finish_their_work_before_the_end() -> None:
     made: list[int] = []
     async with Scheduler().open() as scheduler:

@@ -93,6 +93,7 @@ def test_a_name_that_cannot_be_in_a_certificate_creates_nothing(tmp_path: Path, 
     assert not (tmp_path / "a").exists()
 
 
+@pytest.mark.system
 def test_the_files_reach_the_other_hosts_with_the_commands_that_it_prints(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

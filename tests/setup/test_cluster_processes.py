@@ -62,7 +62,6 @@ def answers(directory: Path, node: str) -> bool:
         return client.connect_ex(str(directory / node / "raftd.sock")) == 0
 
 
-@pytest.mark.long
 def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
     """pitfall 1"""
     with running(tmp_path) as process:

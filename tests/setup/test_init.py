@@ -144,7 +144,7 @@ def test_a_directory_without_write_permission_is_reported(tmp_path: Path) -> Non
     assert (done.exit_code, "cannot" in done.stderr) == (64, True), done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.system
 @pytest.mark.parametrize(("answer", "scheme"), [("", "tls+tcp"), ("n", "tcp")])
 def test_init_on_a_terminal_asks_for_everything(tmp_path: Path, answer: str, scheme: str) -> None:
     answers = f"2\n\n192.0.2.11\ndb\n192.0.2.12\n{answer}\n"
@@ -170,7 +170,7 @@ def test_init_on_a_terminal_asks_for_everything(tmp_path: Path, answer: str, sch
     assert "2 nodes tolerate no more failures than 1" in done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.system
 def test_raftctl_init_runs_raftd_init(tmp_path: Path) -> None:
     raftctl = Path(sys.executable).with_name("raftctl")
     if not raftctl.exists():

@@ -99,7 +99,6 @@ def test_each_line_begins_with_the_nodes_name() -> None:
     assert run.said[-1] == "cluster | all nodes have ended"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_stops_the_nodes_one_after_the_other(number: signal.Signals) -> None:
     with supervised(*[UNTIL_TERM] * 3) as run:

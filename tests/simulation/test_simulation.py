@@ -64,7 +64,7 @@ def test_every_kind_of_fault_has_happened() -> None:
         assert faults[situation], f"no seed comes to: {situation}"
 
 
-@pytest.mark.long
+@pytest.mark.system
 def test_the_same_seed_is_the_same_run() -> None:
     """Also in another interpreter, with another order of sets."""
     seeds = (1001, 1002, 1003)

@@ -150,7 +150,6 @@ def test_crashes_while_a_node_is_created_and_saves_entries() -> None:
     assert work.second_cuts > 30
 
 
-@pytest.mark.long
 def test_crashes_between_the_parts_of_a_write() -> None:
     """The process is killed between two parts (pitfall 75)."""
     work = Workload(2, max_write=700)
@@ -160,7 +159,6 @@ def test_crashes_between_the_parts_of_a_write() -> None:
     assert work.cuts > 60
 
 
-@pytest.mark.long
 def test_crashes_while_entries_are_replaced_and_the_disk_is_closed() -> None:
     """This includes a spare segment and a batch that is larger than a segment."""
     work = Workload(3)
@@ -177,7 +175,6 @@ def test_crashes_while_entries_are_replaced_and_the_disk_is_closed() -> None:
     assert len(work.disk.segments()) == 3
 
 
-@pytest.mark.long
 def test_crashes_while_an_own_snapshot_is_adopted() -> None:
     """Old segments are deleted, and the log continues (pitfalls 51, 57)."""
     work = Workload(4)

@@ -123,7 +123,6 @@ def flipped(content: bytearray, step: int = 1) -> Iterator[tuple[int, bytearray]
         content[offset] ^= 1 << offset % 8
 
 
-@pytest.mark.long
 def test_every_flipped_byte_of_the_log_is_found_or_harmless(killed: Specimen) -> None:
     """No entry disappears, not even from the last frame (pitfall 70). The error has the file, the
     byte and the entries in doubt."""
@@ -186,7 +185,6 @@ def test_a_start_refuses_flipped_bytes(life: str, request: pytest.FixtureRequest
                     assert view(found) == specimen.view, (path, offset)
 
 
-@pytest.mark.long
 def test_a_segment_that_was_cut_is_torn_or_damaged(killed: Specimen) -> None:
     """The newest segment is torn, any other is damaged (pitfalls 69, 70, 72)."""
     for path in (killed.first, killed.last):

@@ -35,6 +35,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.system
 def test_a_second_process_is_told_who_uses_the_directory(tmp_path: Path) -> None:
     """pitfall 76"""
     with subprocess.Popen(

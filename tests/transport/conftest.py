@@ -16,7 +16,7 @@ def _patient_timers(monkeypatch):
     monkeypatch.setattr(transport, "TRIAL_TIMEOUT", 10.0)
 
 
-@pytest.fixture(params=["tcp", pytest.param("tls+tcp", marks=[needs_openssl, pytest.mark.long])])
+@pytest.fixture(params=["tcp", pytest.param("tls+tcp", marks=needs_openssl)])
 def each_scheme(request, monkeypatch):
     """Runs a test without and with TLS. The peer must be called "a"."""
     monkeypatch.setattr(wire, "SCHEME", request.param)

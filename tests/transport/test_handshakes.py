@@ -51,7 +51,6 @@ async def test_who_finishes_the_handshake_may_be_silent(mock_clock):
         assert await b.call("a", b"x", 5) == b"x"
 
 
-@pytest.mark.long
 async def test_nng_closes_silent_connections_without_tls():
     async with transport(echo) as node, await connect(port_of(node)) as stranger:
         with trio.fail_after(60):
@@ -113,7 +112,7 @@ async def abort(port, context, dice):
             await streams.receive(sock, dice.choice([0, 8, 8]))
 
 
-@pytest.mark.parametrize("count", [200, pytest.param(10_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [200, 10_000])
 async def test_aborted_connections_leave_nothing_behind(count):
     dice, context = random.Random(1), client_context(key_of("b"))
     async with pair() as (a, b):
@@ -129,7 +128,6 @@ async def test_aborted_connections_leave_nothing_behind(count):
         assert await b.call("a", b"x", 5) == b"x"
 
 
-@pytest.mark.long
 async def test_peers_that_are_removed_while_they_connect_leave_nothing_behind():
     async with pair() as (a, b):
         before = open_files()

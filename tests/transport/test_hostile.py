@@ -128,7 +128,6 @@ async def test_a_client_that_never_reads_its_answers_is_disconnected(
             assert await client.call("a", b"x", 5) == b"x"
 
 
-@pytest.mark.long
 async def test_a_thousand_connections_that_say_nothing() -> None:
     async with served() as (_, client, port), AsyncExitStack() as stack:
         for _ in range(1000):

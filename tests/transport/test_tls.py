@@ -147,7 +147,6 @@ async def test_the_tls_of_release_0_1_works_in_both_directions(place: Path) -> N
             assert await answer == large
 
 
-@pytest.mark.long
 async def test_connections_with_a_revoked_certificate_end(tmp_path: Path) -> None:
     """Its connections are closed at both ends. Other connections stay."""
     names = ["node1", "node2", "node3"]

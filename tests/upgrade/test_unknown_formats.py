@@ -62,7 +62,6 @@ def is_refused(*words):
     return result.exit_code == 65 and "format 77" in result.output
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("change", [newer_state, newer_snapshot])
 def test_a_state_or_snapshot(node, change):
     change(node)
@@ -84,7 +83,6 @@ def test_a_backup(node, tmp_path):
     assert is_refused("restore", tmp_path / "backup", "--config", node.config)
 
 
-@pytest.mark.long
 def test_a_committed_command(node):
     before = keys_in(node.data / "state" / "kv.db")
     payload = encode_command(Command(bytes(8), 0, "node1", b"\x91\x77"))

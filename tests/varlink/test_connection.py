@@ -32,6 +32,8 @@ from tests.varlink.clients import (
 )
 from tests.varlink.fake_node import FakeNode
 
+pytestmark = pytest.mark.system
+
 
 async def test_calls_overlap_and_replies_keep_their_order(
     path: Path, node: FakeNode, autojump_clock: MockClock

@@ -29,6 +29,8 @@ from tests.varlink.clients import (
 )
 from tests.varlink.fake_node import FakeNode
 
+pytestmark = pytest.mark.system
+
 METHODS = {
     f"{name}.{method.name}": list(method.parameter_types)
     for name in protocol.INTERFACES
@@ -132,7 +134,6 @@ def test_any_bytes(data: bytes, pieces: int) -> None:
     check(exchange(data, pieces=pieces), data.count(b"\0"))
 
 
-@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(st.lists(valid_calls, min_size=1, max_size=5).map(b"".join), st.data())
 def test_valid_calls_with_some_bytes_changed(calls: bytes, data: st.DataObject) -> None:
@@ -143,7 +144,6 @@ def test_valid_calls_with_some_bytes_changed(calls: bytes, data: st.DataObject) 
     check(exchange(bytes(damaged)), damaged.count(b"\0"))
 
 
-@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(values)
 def test_any_json_as_a_call(value: Any) -> None:
@@ -154,7 +154,6 @@ def test_any_json_as_a_call(value: Any) -> None:
 
 @settings(max_examples=50, deadline=None)
 @given(st.sampled_from(sorted(METHODS)), st.data())
-@pytest.mark.long
 def test_any_json_as_parameters(method: str, data: st.DataObject) -> None:
     names = st.sampled_from(METHODS[method] or ["x"]) | st.text()
     parameters = data.draw(st.dictionaries(names, values, max_size=4) | values)
@@ -176,7 +175,6 @@ ALL_OPTIONAL |= {"ListClients", "ListAuthorities", "RenewKeys"}
 """Methods that need none of their parameters."""
 
 
-@pytest.mark.long
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.sampled_from(sorted(METHODS)), min_size=1, max_size=100), st.integers(1, 50))
 def test_every_call_in_a_row_has_its_reply_in_its_place(methods: list[str], pieces: int) -> None:

@@ -18,6 +18,8 @@ from raftd.api.limits import Limits
 from tests.node.cluster import Host, running
 from tests.varlink.clients import GET, RawClient, call_bytes, connect, serving
 
+pytestmark = pytest.mark.system
+
 KEY = base64.b64encode(b"large").decode()
 VALUE = "v" * 100_000
 COUNT = 300

@@ -65,6 +65,7 @@ def parameters_of(message: Message | None) -> Any:
     return message["parameters"]
 
 
+@pytest.mark.system
 async def test_a_session_says_until_when_it_lasts(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client, held = await begin(path)
@@ -76,6 +77,7 @@ async def test_a_session_says_until_when_it_lasts(path: Path, node: FakeNode) ->
         assert await client.receive() == {"error": "io.raftd.Leases.Lost", "parameters": lost}
 
 
+@pytest.mark.system
 async def test_its_keys_are_deleted_at_once_when_its_client_is_gone(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -90,6 +92,7 @@ async def test_its_keys_are_deleted_at_once_when_its_client_is_gone(
         assert node.items == {}
 
 
+@pytest.mark.system
 async def test_a_client_that_exits_is_noticed_without_a_timer(
     path: Path, node: FakeNode, mock_clock: MockClock
 ) -> None:
@@ -100,6 +103,7 @@ async def test_a_client_that_exits_is_noticed_without_a_timer(
         assert await node.leases.list(stale=False, timeout=1) == []
 
 
+@pytest.mark.system
 async def test_a_stop_of_the_daemon_leaves_the_lease_to_its_client(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -116,6 +120,7 @@ async def test_a_stop_of_the_daemon_leaves_the_lease_to_its_client(
         await resumed.close()
 
 
+@pytest.mark.system
 async def test_a_client_that_had_to_make_room_can_resume_its_session(
     path: Path, node: FakeNode, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,6 +141,7 @@ async def test_a_client_that_had_to_make_room_can_resume_its_session(
         assert len(await node.leases.list(stale=False, timeout=1)) == 2
 
 
+@pytest.mark.system
 async def test_a_client_that_reads_nothing_for_days_keeps_its_session(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -151,6 +157,7 @@ async def test_a_client_that_reads_nothing_for_days_keeps_its_session(
             pass
 
 
+@pytest.mark.system
 async def test_a_session_is_a_stream(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)
@@ -176,6 +183,7 @@ async def test_a_lock_belongs_to_the_oldest_of_its_keys(socket: Socket, node: Fa
     assert [each["lock"] for each in every] == [lock, lock, b64encode(b"l/1").decode()]
 
 
+@pytest.mark.system
 async def test_locks_of_raftd_are_for_root(path: Path, node: FakeNode) -> None:
     lock = b64encode(b"raftd/units/app.service").decode()
     async with serving(path, node, owner_of=lambda _: Owner(1000, 1)):
@@ -184,6 +192,7 @@ async def test_locks_of_raftd_are_for_root(path: Path, node: FakeNode) -> None:
         assert error_name(await client.receive()) == "NotPermitted"
 
 
+@pytest.mark.system
 async def test_a_lock_has_a_name(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)

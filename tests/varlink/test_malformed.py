@@ -27,6 +27,8 @@ from tests.varlink.clients import (
 )
 from tests.varlink.fake_node import FakeNode
 
+pytestmark = pytest.mark.system
+
 MALFORMED = {
     "nothing": b"",
     "not JSON": b"GET / HTTP/1.1\r\n",

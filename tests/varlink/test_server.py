@@ -47,7 +47,7 @@ def many_files() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-@pytest.mark.long
+@pytest.mark.system
 async def test_connections_over_the_limit_are_refused(
     path: Path, node: FakeNode, many_files: None, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -72,6 +72,7 @@ async def test_connections_over_the_limit_are_refused(
             await client.close()
 
 
+@pytest.mark.system
 async def test_a_refused_client_that_has_sent_its_call_already_reads_why(
     path: Path, node: FakeNode
 ) -> None:
@@ -85,6 +86,7 @@ async def test_a_refused_client_that_has_sent_its_call_already_reads_why(
         await raw.close()
 
 
+@pytest.mark.system
 async def test_the_process_with_the_most_connections_loses_one(path: Path, node: FakeNode) -> None:
     owners = iter([Owner(1, 1)] * 4 + [Owner(2, 2), Owner(1, 3), Owner(2, 2), Owner(1, 1)])
     async with serving(path, node, limits=Limits(connections=4), owner_of=lambda _: next(owners)):
@@ -98,6 +100,7 @@ async def test_the_process_with_the_most_connections_loses_one(path: Path, node:
         assert error_name(await (await connect(path)).receive()) == "TooManyConnections"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("uid", "allowed"), [(0, True), (os.geteuid(), True), (SOMEBODY, False), (2**32 - 1, False)]
 )
@@ -119,6 +122,7 @@ async def test_only_root_and_the_daemons_user_are_privileged(
     assert node.proposals[0].uid == uid
 
 
+@pytest.mark.system
 async def test_the_kernel_identifies_the_caller(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         await (await connect(path)).call(PUT, {"key": "YQ==", "value": ""})
@@ -150,6 +154,7 @@ class CrowdedListener(socket.socket):
         return super().accept()
 
 
+@pytest.mark.system
 async def test_clients_wait_while_too_many_files_are_open(
     scheduler: Scheduler,
     path: Path,
@@ -182,6 +187,7 @@ def is_gone(path: Path) -> bool:
     return not path.exists()
 
 
+@pytest.mark.system
 async def test_clients_can_connect_when_it_has_started(
     scheduler: Scheduler, path: Path, node: FakeNode
 ) -> None:
@@ -199,6 +205,7 @@ async def test_an_unknown_group_is_refused(
         await serve(scheduler, path, handlers_of(node), group="nobodys-group")
 
 
+@pytest.mark.system
 async def test_calls_under_way_are_answered_before_it_stops(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -225,6 +232,7 @@ async def test_calls_under_way_are_answered_before_it_stops(
     assert is_gone(path)
 
 
+@pytest.mark.system
 async def test_calls_that_take_too_long_do_not_keep_it_from_stopping(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -246,6 +254,7 @@ async def test_calls_that_take_too_long_do_not_keep_it_from_stopping(
     assert await client.receive() is None
 
 
+@pytest.mark.system
 async def test_a_client_that_does_not_read_does_not_keep_it_from_stopping(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -260,6 +269,7 @@ async def test_a_client_that_does_not_read_does_not_keep_it_from_stopping(
     assert trio.current_time() - start <= Limits().grace + 0.1
 
 
+@pytest.mark.system
 async def test_an_assertion_error_stops_the_server(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -310,6 +320,7 @@ def protocol_key(name: int) -> str:
     return f"{name:04d}"
 
 
+@pytest.mark.system
 async def test_a_connection_that_fails_unexpectedly_ends_alone(
     path: Path, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -326,6 +337,7 @@ async def test_a_connection_that_fails_unexpectedly_ends_alone(
     assert "the connection of a client ended unexpectedly" in caplog.text
 
 
+@pytest.mark.system
 async def test_a_client_that_sends_nothing_is_closed(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)

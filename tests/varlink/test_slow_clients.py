@@ -28,6 +28,8 @@ from tests.varlink.clients import (
 )
 from tests.varlink.fake_node import FakeNode
 
+pytestmark = pytest.mark.system
+
 
 async def test_a_client_that_never_reads_is_cut_off(
     path: Path, node: FakeNode, autojump_clock: MockClock

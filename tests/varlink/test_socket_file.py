@@ -33,6 +33,7 @@ def connects(path: Path) -> bool:
         return client.connect_ex(str(path)) == 0
 
 
+@pytest.mark.system
 def test_the_socket_is_created_with_its_directories_and_removed(tmp_path: Path) -> None:
     path = tmp_path / "run" / "node1" / "raftd.sock"
     file = SocketFile(path, None)
@@ -78,12 +79,14 @@ def test_a_group_without_the_user_is_refused(path: Path, monkeypatch: pytest.Mon
     assert not path.exists()
 
 
+@pytest.mark.system
 def test_a_stale_socket_is_replaced(stale: Path) -> None:
     file = SocketFile(stale, None)
     assert connects(stale)
     file.close()
 
 
+@pytest.mark.system
 def test_a_socket_in_use_is_not_replaced(path: Path) -> None:
     first = SocketFile(path, None)
     with pytest.raises(SocketInUse, match="another process uses it"):
@@ -92,6 +95,7 @@ def test_a_socket_in_use_is_not_replaced(path: Path) -> None:
     first.close()
 
 
+@pytest.mark.system
 def test_the_socket_of_a_busy_daemon_is_not_replaced(path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as busy, socket.socket(socket.AF_UNIX) as waiting:
         busy.bind(str(path))
@@ -126,6 +130,7 @@ def test_a_directory_that_cannot_be_made(tmp_path: Path) -> None:
         SocketFile(tmp_path / "a\0b", None)
 
 
+@pytest.mark.system
 def test_the_socket_of_a_newer_daemon_is_not_removed(path: Path) -> None:
     first = SocketFile(path, None)
     path.rename(path.with_suffix(".old"))

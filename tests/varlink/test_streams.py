@@ -54,6 +54,7 @@ async def test_a_stream_follows_the_log(
             node.append()
 
 
+@pytest.mark.system
 async def test_a_slow_reader_slows_only_its_own_stream(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -75,6 +76,7 @@ async def test_a_slow_reader_slows_only_its_own_stream(
         assert seen == list(range(1, 60_001))
 
 
+@pytest.mark.system
 async def test_a_stream_ends_when_its_client_stops_reading(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -89,6 +91,7 @@ async def test_a_stream_ends_when_its_client_stops_reading(
         assert error_name(await (await connect(path)).call(VERSION)) is None
 
 
+@pytest.mark.system
 async def test_a_stream_ends_when_its_client_hangs_up(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -105,6 +108,7 @@ async def test_a_stream_ends_when_its_client_hangs_up(
             await wait_all_tasks_blocked()
 
 
+@pytest.mark.system
 async def test_a_stream_goes_on_when_its_client_only_stops_sending(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
@@ -117,6 +121,7 @@ async def test_a_stream_goes_on_when_its_client_only_stops_sending(
         assert indexes(await client.receive()) == [1]
 
 
+@pytest.mark.system
 async def test_streams_and_calls_keep_their_order(path: Path, node: FakeNode) -> None:
     for _ in range(2500):
         node.append()
@@ -139,6 +144,7 @@ async def test_streams_and_calls_keep_their_order(path: Path, node: FakeNode) ->
         assert await client.receive() == {"parameters": {"revision": 2501, "existed": False}}
 
 
+@pytest.mark.system
 async def test_garbage_after_a_stream_ends_it(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)
@@ -146,6 +152,7 @@ async def test_garbage_after_a_stream_ends_it(path: Path, node: FakeNode) -> Non
         assert await client.receive() is None
 
 
+@pytest.mark.system
 async def test_a_method_with_one_reply_ignores_more(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)

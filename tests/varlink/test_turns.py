@@ -40,6 +40,7 @@ def test_users_take_turns_and_so_do_their_processes_and_connections() -> None:
     assert order == "aedebeca"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("other", [Owner(1, 2), Owner(2, 2)])
 async def test_one_process_does_not_keep_another_waiting(
     path: Path, node: FakeNode, other: Owner
@@ -65,6 +66,7 @@ class LogReader(FakeNode):
         return await super().log_entries(first, count)
 
 
+@pytest.mark.system
 async def test_pages_of_the_log_do_not_keep_others_waiting(path: Path) -> None:
     node = LogReader()
     node.append()
@@ -93,6 +95,7 @@ def count(monkeypatch: pytest.MonkeyPatch, name: str) -> list[str]:
     return calls
 
 
+@pytest.mark.system
 async def test_a_connection_costs_nothing_while_it_waits_for_its_turn(
     path: Path, node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,6 +156,7 @@ async def test_who_waits_for_a_turn_is_not_checked_before() -> None:
     assert (client.checks, client.turns) == (1, 1)
 
 
+@pytest.mark.system
 async def test_many_small_replies_of_streams_share_a_turn(
     path: Path, node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -175,6 +179,7 @@ def send_now(client: RawClient, data: bytes) -> None:
         assert sock.send(data) == len(data)
 
 
+@pytest.mark.system
 async def test_many_new_connections_of_one_process_do_not_keep_another_waiting(
     path: Path, node: FakeNode
 ) -> None:

@@ -53,6 +53,7 @@ async def test_a_watcher_that_reads_late_gets_the_same_as_others(
             assert await revisions(late, written[-1]) == written
 
 
+@pytest.mark.system
 async def test_a_change_that_needs_more_memory_than_there_is_for_all_watchers_reaches_all(
     path: Path, tmp_path: Path, autojump_clock: MockClock
 ) -> None:
