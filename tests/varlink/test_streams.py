@@ -37,7 +37,7 @@ def indexes(message: Message | None) -> list[int]:
     return [entry["index"] for entry in message["parameters"]["entries"]]
 
 
-@pytest.mark.long
+@pytest.mark.system
 async def test_a_stream_follows_the_log(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:

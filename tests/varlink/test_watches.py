@@ -30,7 +30,7 @@ async def revisions(client: RawClient, last: int) -> list[int]:
     return found
 
 
-@pytest.mark.long
+@pytest.mark.system
 async def test_a_watcher_that_reads_late_gets_the_same_as_others(
     path: Path, tmp_path: Path, autojump_clock: MockClock
 ) -> None:
