@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import itertools
 import os
 import shutil
 import subprocess
@@ -26,6 +27,7 @@ PACKAGES = (
 SUITES = ("bookworm", "trixie")
 TOOLS = ("mmdebstrap", "systemd-nspawn", "nsenter", "unshare", "ip", "dpkg-deb")
 MEMORY = Path("/dev/shm")
+_COPIES = itertools.count(1)
 _OPTIONS = ("--variant=minbase", f"--include={PACKAGES}", "--dpkgopt=path-exclude=/usr/share/doc/*")
 
 
@@ -91,7 +93,7 @@ def system(suite: str, *packages: str) -> Path:
 def installed(tree: Path, package: Path) -> Iterator[Path]:
     """A copy of a system that has `package` installed."""
     place = MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 1 << 30 else tree.parent
-    copy = place / f"{tree.name}.raftd{os.getpid()}"
+    copy = place / f"{tree.name}.raftd{os.getpid()}-{next(_COPIES)}"
     try:
         subprocess.run(["cp", "-a", "--reflink=auto", tree, copy], check=True)
         shutil.copy(package, copy / "raftd.deb")
