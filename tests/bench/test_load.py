@@ -15,6 +15,7 @@ from tests.bench import comparison, distance, generator
 from tests.bench.comparison import Plan, compare
 from tests.bench.measuring import Measurement, Options, parse
 from tests.bench.systems import NODES, Raftd
+from tests.system.cluster import STEADY
 
 PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
 
@@ -22,7 +23,7 @@ PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
 @pytest.fixture
 def calm(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, the default timeouts allow an election, which fails calls."""
-    monkeypatch.setattr(comparison, "Raftd", partial(Raftd, election_timeout_ms=[3000, 4000]))
+    monkeypatch.setattr(comparison, "Raftd", partial(Raftd, **STEADY))
 
 
 def test_both_generators_have_the_same_options() -> None:

@@ -24,7 +24,6 @@ def test_the_command_prints_what_the_port_serves(tmp_path):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "raftd.prom"
     with Cluster(1, metrics={"listen": address}) as cluster:
         (node,) = cluster.start()
-        cluster.wait_until_settled()
         before = parse(get(address, "/metrics")[1])
         raftctl(node, "kv put a 1")
         raftctl(node, "log show 999")

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.offline.node import configuration, fill, plan_hash
-from tests.system.node import REPOSITORY
+from tests.system.commands import raftd
 
 pytestmark = [
     pytest.mark.system,
@@ -61,21 +59,6 @@ def give(path: Path, owner: int = SERVICE) -> None:
 def owners(path: Path) -> set[int]:
     """The owners of a directory and of everything in it."""
     return {each.lstat().st_uid for each in (path, *path.rglob("*"))}
-
-
-def raftd(*arguments: object, status: int = 0) -> str:
-    """Run a command in its own process, because it gives up root's rights. Returns its output."""
-    done = subprocess.run(
-        [sys.executable, "-m", "raftd", *map(str, arguments)],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
-        check=False,
-    )
-    assert done.returncode == status, done.stdout
-    return done.stdout
 
 
 @pytest.mark.parametrize("command", ["inspect", "repair", "recover"])

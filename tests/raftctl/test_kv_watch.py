@@ -16,7 +16,8 @@ import pytest
 
 from raftd.client.sync import Client
 from tests.system.cluster import Cluster
-from tests.system.restoring import digest, raftd
+from tests.system.commands import raftd
+from tests.system.restoring import digest
 
 pytestmark = pytest.mark.system
 

@@ -121,7 +121,7 @@ class Cluster:
                     node.start()
             self.wait_for_leader()
             if is_new:
-                self.wait_until_settled()
+                self._wait_until_settled()
         except BaseException as error:
             if not self._entered:  # otherwise __exit__ adds them
                 error.add_note(self.logs())
@@ -183,7 +183,7 @@ class Cluster:
 
         wait_until(same, "all have applied the same log", patience)
 
-    def wait_until_settled(self) -> None:
+    def _wait_until_settled(self) -> None:
         """Wait until all have applied the entry that raises the feature level. The leader of a new
         cluster writes that entry soon after its election."""
 

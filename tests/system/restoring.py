@@ -2,33 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.system.cluster import Cluster
-from tests.system.node import REPOSITORY, Node
-
-
-def raftd(*arguments: object, status: int = 0) -> str:
-    """Standard output and error of the command, which must end with `status`."""
-    done = subprocess.run(
-        [sys.executable, "-m", "raftd", *map(str, arguments)],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
-        check=False,
-    )
-    output = done.stdout + done.stderr
-    assert done.returncode == status, output
-    assert "Traceback" not in output
-    return output
+from tests.system.commands import raftd
+from tests.system.node import Node
 
 
 def digest(shown: str) -> str:

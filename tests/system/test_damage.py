@@ -22,7 +22,7 @@ def test_torn_tail_is_cut_and_fetched_again() -> None:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_writable(leader, "a", "1")
-        cluster.wait_until_settled()
+        cluster.wait_until_converged()
         segment, data = _killed_before_its_sync(cluster, leader, follower)
         end = len(data.rstrip(b"\0"))
         segment.write_bytes(data[: end - 700] + bytes(len(data) - end + 700))

@@ -9,13 +9,13 @@ import pytest
 
 from raftd.client import Client, Refused
 from tests.system.cluster import Cluster
+from tests.system.commands import raftd
 from tests.system.node import Node
 from tests.system.restoring import (
     contents,
     digest,
     first_command,
     next_command,
-    raftd,
     restore,
     restore_all,
 )

@@ -92,7 +92,7 @@ def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
     with Cluster(3, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
         cluster.wait_until_writable(leader, "before", "1")
-        cluster.wait_until_settled()
+        cluster.wait_until_converged()
         with (
             Trace(leader, WRITES, "fdatasync:error=EIO:when=1") as trace,
             leader.client() as client,

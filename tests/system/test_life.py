@@ -8,10 +8,11 @@ from pathlib import Path
 
 from tests.history import Recorder
 from tests.system.cluster import Cluster
+from tests.system.commands import raftd
 from tests.system.load import Load
 from tests.system.members import add, change, finish, forget, members, replace, wait_until_removed
 from tests.system.node import REPOSITORY, Node
-from tests.system.restoring import contents, digest, raftd, restore_all
+from tests.system.restoring import contents, digest, restore_all
 from tests.system.waiting import wait_until
 
 

@@ -2,35 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sqlite3
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.system.client import CallError
 from tests.system.cluster import STEADY, Cluster
-from tests.system.node import REPOSITORY, Node
+from tests.system.commands import raftctl
+from tests.system.node import Node
 from tests.system.waiting import wait_until
-
-
-def raftctl(node: Node, *arguments: object, status: int = 0) -> str:
-    """Standard output and error of the command, which must end with `status`."""
-    options = ("--socket", str(node.socket), "--timeout", "60")
-    done = subprocess.run(
-        [sys.executable, "-m", "raftctl", *options, *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=120,
-        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
-        check=False,
-    )
-    output = done.stdout + done.stderr
-    assert done.returncode == status, output
-    return output
 
 
 def fill(node: Node, count: int, size: int = 100, prefix: str = "key") -> dict[str, str]:

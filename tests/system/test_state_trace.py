@@ -18,7 +18,7 @@ def test_the_specification_allows_the_trace_of_a_real_cluster(tmp_path: Path) ->
     with Cluster(3, **STEADY, state_trace=str(traces)) as cluster:
         leader = cluster.start().wait_for_leader()
         _write(leader, 10)
-        cluster.wait_until_settled()
+        cluster.wait_until_converged()
         follower = cluster.others(leader)[0]
         _wait_until_known(leader, follower)
         follower.stop()
