@@ -4,6 +4,7 @@ earlier.py builds those packages from git.
 """
 
 import json
+import os
 import threading
 import time
 from contextlib import contextmanager
@@ -15,6 +16,8 @@ from tests.chaos.watchdog import Watchdog
 from tests.package import debian, earlier
 from tests.package.elected import ELECT, STUBBORN, enable, turns, wait_for_work
 from tests.package.hosts import Hosts
+from tests.stalls.cgroups import OWN_GROUP
+from tests.system.waiting import EXPIRY_PATIENCE_S
 from tests.upgrade.history import FOURTH, THIRD
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
@@ -124,6 +127,16 @@ def watchdogs(hosts):
             device.lose_power()
 
 
+def tolerate_freezes(host):
+    """Patch the watchdog daemon of 0.3.0, which mistakes the end of a freeze for SIGTERM."""
+    path = "usr/lib/raftd/raftctl/fence/main.py"
+    source = (host.disk / path).read_text()
+    faulty = "signal.sigtimedwait(_STOP, TURN_S)"
+    assert faulty in source
+    corrected = "(time.sleep(TURN_S) or signal.sigtimedwait(_STOP, 0))"
+    host.write(f"/{path}", source.replace(faulty, corrected))
+
+
 def elect_with_preferences(hosts):
     """node1 runs the fenced set of app, with an address and a mount, and node2 runs web."""
     for host in hosts.values():
@@ -132,6 +145,8 @@ def elect_with_preferences(hosts):
         host.write(f"{UNITS}/{MOUNT}", "[Mount]\nWhat=/disk\nWhere=/srv/data\nOptions=bind\n")
         host.write(f"{UNITS}/web.service", "[Service]\nExecStart=sleep infinity\n")
         host.write("/etc/raftd/units/app.toml", "fence = true\n")
+        if OWN_GROUP in os.environ:  # Only `make test-stalls` freezes processes.
+            tolerate_freezes(host)
         host.run("systemctl", "enable", "--now", KEEPER)
     enable(hosts)
     hosts["node1"].until("raftctl units prefer app node1 node3")
@@ -203,7 +218,7 @@ def test_preferences_and_a_fenced_set_outlive_the_upgrade_from_0_3(old_hosts):
         first.run("systemd-run", "sh", "-c", "cd /srv/data; touch busy; exec sleep infinity")
         first.until("test -e /srv/data/busy")
         hosts.cut("node1")
-        third.until(f"systemctl is-active app && systemctl is-active {ADDRESS}", 120)
+        third.until(f"systemctl is-active app && systemctl is-active {ADDRESS}", EXPIRY_PATIENCE_S)
         mounted_at = int(third.show(MOUNT, "ActiveEnterTimestampMonotonic")) / 1e6
         assert list(resets) == ["node1"]
         assert resets["node1"] < mounted_at
