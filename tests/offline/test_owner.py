@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.offline.node import configuration, fill, plan_hash
-from tests.system.commands import raftd
+from tests.system.commands import raftd  # a separate process, because it gives up root's rights
 
 pytestmark = [
     pytest.mark.system,
