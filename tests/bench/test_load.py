@@ -15,6 +15,7 @@ from tests.bench import comparison, distance, generator
 from tests.bench.comparison import Plan, compare
 from tests.bench.measuring import Measurement, Options, parse
 from tests.bench.systems import NODES, Raftd
+from tests.stalls.meter import METER
 from tests.system.cluster import STEADY
 
 PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
@@ -22,8 +23,18 @@ PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
 
 @pytest.fixture
 def calm(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine, the default timeouts allow an election, which fails calls."""
+    """Tolerate stalls, which can cause an election that fails calls, or cover a whole sample."""
+    run = generator.run
+
+    def run_until_measured(*arguments, **options):
+        while True:
+            began = METER.now()
+            sample = run(*arguments, **options)
+            if sample.operations or sample.errors or not METER.stalls(since=began):
+                return sample
+
     monkeypatch.setattr(comparison, "Raftd", partial(Raftd, **STEADY))
+    monkeypatch.setattr(generator, "run", run_until_measured)
 
 
 def test_both_generators_have_the_same_options() -> None:

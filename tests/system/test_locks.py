@@ -246,6 +246,9 @@ def test_elections_and_restarts_do_not_disturb_the_command(
             cluster.wait_for_leader()
         attempt = ("lock", "log", "--wait", "17s", "--", "true")
         assert result(raftctl(two, *attempt))[0] == ExitCode.LOCK_TAKEN
+        assert json_of(two)[0] == before
+        # During an election, the waiter exits before its lease is revoked.
+        wait_until(lambda: len(json_of(two)) == 1, "the waiter has left the queue")
         assert json_of(two) == [before]
         assert first.poll() is None
         held = ("kv", "put", "--held", "log", str(before["token"]), "guarded", "x")
