@@ -8,29 +8,13 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
 
-from tests.simulation import (
-    campaign,
-    mutations,
-    stories,
-    stories_keys,
-    stories_majority,
-    stories_pacing,
-    stories_promises,
-    stories_store,
-)
+from tests.simulation import campaign, discovery, mutations
 from tests.simulation.plan import plan
 from tests.simulation.stage import play
 from tests.simulation.state_trace import StateTrace
 from tests.simulation.world import Result, World
 
-STORIES = (
-    stories.ALL
-    | stories_keys.ALL
-    | stories_majority.ALL
-    | stories_pacing.ALL
-    | stories_promises.ALL
-    | stories_store.ALL
-)
+STORIES = discovery.stories()
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -23,6 +23,7 @@ from pathlib import Path
 
 import msgspec
 
+from tests.simulation import discovery
 from tests.simulation.campaign import known_run
 from tests.simulation.patches import Patches
 from tests.simulation.plan import plan
@@ -84,21 +85,7 @@ def mutation(
 
 def every() -> list[Mutation]:
     """All of them; their modules register them when they are imported."""
-    from tests.simulation import (  # noqa: PLC0415
-        mutants_elections,  # noqa: F401
-        mutants_intervals,  # noqa: F401
-        mutants_keys,  # noqa: F401
-        mutants_leases,  # noqa: F401
-        mutants_log,  # noqa: F401
-        mutants_majority,  # noqa: F401
-        mutants_members,  # noqa: F401
-        mutants_node,  # noqa: F401
-        mutants_pacing,  # noqa: F401
-        mutants_promises,  # noqa: F401
-        mutants_storage,  # noqa: F401
-        mutants_store,  # noqa: F401
-    )
-
+    discovery.modules("mutants_")
     return list(ALL.values())
 
 

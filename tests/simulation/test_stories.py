@@ -1,15 +1,23 @@
-"""The stories about the store, pacing, promises and a healthy majority break no promise."""
+"""No story violates a property. test_simulation.py and test_keys.py play their own stories."""
 
 import pytest
 
-from tests.simulation import stories_majority, stories_pacing, stories_promises, stories_store
+from tests.simulation import (
+    discovery,
+    stories,
+    stories_keys,
+    stories_pacing,
+    stories_promises,
+    stories_store,
+)
 from tests.simulation.stage import play
 
-STORIES = stories_store.ALL | stories_pacing.ALL | stories_promises.ALL | stories_majority.ALL
+STORIES = discovery.stories(without=(stories, stories_keys))
+_SHORT = stories_store.ALL | stories_pacing.ALL | stories_promises.ALL
 
 
 def _marked(name):
-    return pytest.param(name, marks=[pytest.mark.long] if name in stories_majority.ALL else [])
+    return pytest.param(name, marks=[] if name in _SHORT else [pytest.mark.long])
 
 
 @pytest.mark.parametrize("name", [*map(_marked, STORIES)])
