@@ -57,6 +57,8 @@ class Host:
         """Seconds that each call on the disk may take on top."""
         self.stalls: Callable[[Callable[..., object]], bool] | None = None
         """Says which calls on the disk do not end."""
+        self.run_period = 0.0
+        """If this is not 0, its process is stopped for most of each period of so many seconds."""
         self.differs = False
         """Its node finds in each life that its state is not the cluster's."""
 

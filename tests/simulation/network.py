@@ -182,6 +182,8 @@ class Network:
         """Hosts that get only small messages: none with entries or a part of a snapshot."""
         self.detour: Callable[[object], float] | None = None
         """How many seconds longer a message takes. With math.inf, it is lost."""
+        self.links: dict[tuple[str, str], Callable[[int], float]] = {}
+        """Degraded (from, to) pairs. Each returns the extra seconds for a message of that size."""
         self._arrivals: dict[tuple[str, str], float] = {}
         self.messages = 0
         self._batches: set[tuple[int, int]] = set()
@@ -193,6 +195,7 @@ class Network:
         self.cut.clear()
         self.blocked.clear()
         self.starved.clear()
+        self.links.clear()
         self.detour = None
         self.drop = self.duplicate = self.delay = self.late_votes = 0.0
         for process in self._world.up:
@@ -203,7 +206,8 @@ class Network:
         source = call.sender.name
         if (source, call.to) in self.blocked or (call.to in self.starved and call.is_bulk):
             return
-        self._carry(source, call.to, self._arrive, call, late=self._lateness(call.request))
+        late = self._lateness(source, call.to, call.request)
+        self._carry(source, call.to, self._arrive, call, late=late)
         if b"forward?" in call.request:
             self._look_at_commands(codec.decode(call.request).message)
         if (
@@ -248,7 +252,7 @@ class Network:
     def _answer(self, process: Process, call: Call, answer: Promise[bytes | None]) -> None:
         data = answer.result()
         if data is not None and not process.is_dead:
-            late = self._lateness(data)
+            late = self._lateness(process.name, call.sender.name, data)
             end = partial(self._take_answer, call, process.port.shown, data)
             if call.shown is not None and not process.port.trust.accepts(call.shown):
                 end = partial(call.fail, "the connection was closed")
@@ -265,8 +269,10 @@ class Network:
         """An answer has come."""
         call.sender.enter(call.sender.port.end, call, how, *args)
 
-    def _lateness(self, data: bytes) -> float:
-        """Seconds that this message takes longer because of what it says."""
+    def _lateness(self, source: str, target: str, data: bytes) -> float:
+        """Return the seconds that this message takes longer because of its link or its content."""
+        if (link := self.links.get((source, target))) is not None:
+            return link(len(data))
         if self.detour is not None:
             return self.detour(codec.decode(data).message)
         if not self._is_late_vote(data):

@@ -103,6 +103,8 @@ class Plan(msgspec.Struct, frozen=True):
     others, or all have certificates from an "authority"."""
     lasting: bool = False
     """Whether the faults end only on a majority at first: see majority.py."""
+    degraded: bool = False
+    """Whether hosts become slow after the other faults have ended: see degraded.py."""
     priorities: dict[str, int] = {}
     clone: bool = False
     """Whether a copy of a member starts at the end: see clones.py."""
@@ -192,6 +194,16 @@ class Plan(msgspec.Struct, frozen=True):
         return 15.0 * self.settings.election_timeout[1] + 5.0
 
     @property
+    def replacing(self) -> float:
+        """Virtual seconds within which a degraded leader is replaced."""
+        return 10.0 * self.settings.election_timeout[1] + 5.0
+
+    @property
+    def quick(self) -> float:
+        """Virtual seconds that the messages and saves of a call take if nothing is wrong."""
+        return 18 * self.latency + 8 * self.disk_latency + 15 * self.tick
+
+    @property
     def least_ttl(self) -> int:
         """Seconds."""
         return math.ceil(3 * self.settings.election_timeout[1] + 1)
@@ -266,6 +278,8 @@ def plan(seed: int) -> Plan:
     )
     if seed % 4 == 1:
         chosen = _with_lasting_faults(chosen)
+    if seed % 8 == 2:
+        chosen = _with_degraded_hosts(chosen)
     if seed % 16 == 14:
         return _with_keys(chosen)
     if seed % 3 == 1:
@@ -282,6 +296,18 @@ def _with_lasting_faults(plan: Plan) -> Plan:
     priorities = {name: random.choice((0, 1, 1, 2)) for name in plan.names}
     return msgspec.structs.replace(
         plan, lasting=True, rates=rates, priorities=priorities, duration=plan.duration / 2
+    )
+
+
+def _with_degraded_hosts(plan: Plan) -> Plan:
+    """Every eighth seed ends with degraded hosts, which are clearly slower than healthy ones."""
+    return msgspec.structs.replace(
+        _with_lasting_faults(plan),
+        lasting=False,
+        degraded=True,
+        latency=min(plan.latency, 0.002),
+        disk_latency=min(plan.disk_latency, 0.003),
+        tick=min(plan.tick, 0.001),
     )
 
 

@@ -115,7 +115,7 @@ def _describe(process: Process) -> str:
 async def _check_speed(world: World) -> None:
     """Raises Violation."""
     plan = world.plan
-    slowest = 18 * plan.latency + 8 * plan.disk_latency + 15 * plan.tick
+    slowest = plan.quick
     timeout = plan.settings.election_timeout[1]
     hosts = [host for host in world.insiders() if not host.excluded]
     processes = [host.process for host in hosts if host.process is not None]

@@ -148,7 +148,8 @@ class World:
         with self._telling(), Patches() as patches:
             for module, name, value in self.plan.constants:
                 patches.set(module, name, value)
-            end = self.plan.duration + 2 * self.plan.liveness + (500 if self.plan.lasting else 60)
+            more = 500 if self.plan.lasting or self.plan.degraded else 60
+            end = self.plan.duration + 2 * self.plan.liveness + more
             try:
                 virtual_time.run(self.plan.seed, end, self._run)
             except virtual_time.Endless as error:
@@ -221,6 +222,10 @@ class World:
             from tests.simulation.majority import Majority  # noqa: PLC0415 - it imports this
 
             await Majority(self).check()
+        if plan.degraded:
+            from tests.simulation.degraded import Degraded  # noqa: PLC0415 - it imports this
+
+            await Degraded(self).check()
         await trio.sleep(plan.settings.election_timeout[1])
         self.stop_clients()
         await settle(self)
