@@ -52,7 +52,7 @@ def make(
 
 def is_about_writing(finding: Finding) -> bool:
     """Whether it says why the cluster cannot write."""
-    return finding["code"] in {"no-quorum", "no-leader", "not-a-member"}
+    return finding["code"] in {"no-quorum", "no-leader", "no-progress", "not-a-member"}
 
 
 def sentence(finding: Finding) -> str:

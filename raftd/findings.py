@@ -24,6 +24,7 @@ class Kind(NamedTuple):
 CODES = {
     "no-quorum": Kind(CRITICAL, blocks_reboot=True),
     "no-leader": Kind(CRITICAL, blocks_reboot=True),
+    "no-progress": Kind(CRITICAL, blocks_reboot=True),
     "not-a-member": Kind(CRITICAL, blocks_reboot=True),
     "service-down": Kind(CRITICAL),
     "state-diverged": Kind(),
@@ -33,6 +34,7 @@ CODES = {
     "member-down": Kind(),
     "member-problem": Kind(),
     "link-down": Kind(),
+    "leader-degraded": Kind(),
     "not-ready": Kind(blocks_reboot=True),
     "no-tolerance": Kind(blocks_reboot=True),
     "member-not-joined": Kind(),

@@ -34,6 +34,8 @@ _HALF_WORKING = {
     "wrong-state": "the state of {node} cannot be trusted: {text}",
     "stuck": "{node} could not apply its entries, and handed over",
     "unreachable": "the other members could not connect to {node}, so it handed over",
+    "no-progress": "{node} stepped down, because {text}",
+    "slow": "{node} transferred leadership, because {text}",
 }
 
 

@@ -114,9 +114,11 @@ class Algorithm:
         """Before the cluster knows witnesses, one of no term."""
         return self._raft.witness() if self.state.has_shortcuts else _NO_WITNESS
 
-    def transfer_leadership(self, target: str | None, reason: str = "transfer") -> str:
+    def transfer_leadership(
+        self, target: str | None, reason: str = "transfer", *, resign: bool = False
+    ) -> str:
         """Raises NotLeader, Busy, TransferRefused."""
-        target = self._raft.transfer_leadership(trio.current_time(), target)
+        target = self._raft.transfer_leadership(trio.current_time(), target, resign=resign)
         self.transfer_reason = reason
         self.changed()
         return target
@@ -128,6 +130,9 @@ class Algorithm:
     def set_reluctant(self, is_reluctant: bool) -> None:
         self._raft.set_reluctant(trio.current_time(), is_reluctant)
         self.changed()
+
+    def abstain(self, seconds: float) -> None:
+        self._raft.abstain(trio.current_time() + seconds)
 
     def snapshot_taken(self, metadata: SnapshotMetadata, compact_index: int) -> None:
         self._raft.snapshot_taken(trio.current_time(), metadata, compact_index)

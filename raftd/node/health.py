@@ -1,11 +1,14 @@
 """What keeps this node from working: a disk that takes no writes, or a state that is wrong.
 
-A node that is not healthy does not lead. One that is drained leads only as a last resort.
+A node that is not healthy does not campaign, and as the leader it resigns. If its disk only hangs,
+raftd.node.admin.degradation decides that. A node that is drained or backs off leads only as a last
+resort.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Callable
 
@@ -13,6 +16,8 @@ import trio
 
 from raftd.journal import events
 from raftd.node.algorithm import Algorithm
+from raftd.node.backoff import Backoff
+from raftd.raft.state import LEADER
 from raftd.storage.disk import Disk
 
 QUICK = 0.02
@@ -20,6 +25,7 @@ QUICK = 0.02
 SLOW = 0.1
 SLOW_SAVES, OF_SAVES = 5, 20
 """A disk is slow if so many of its last saves took SLOW seconds."""
+TYPICAL_OF, TYPICAL_WINDOW_S = 5, 30.0
 
 log = logging.getLogger("raftd.node")
 
@@ -43,6 +49,11 @@ class Health:
         client."""
         self._log_event = self._state_event = ""
         self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
+        self.backoff = Backoff(raft, stall_limit)
+        self.write_late_at = -math.inf
+        """When a write of this node was last seen to have expired, or to wait for too long."""
+        self.writes_late_since = math.inf
+        """When that was first seen after the last write that succeeded."""
         self.on_change: Callable[[], object] = bool
 
     def save_ended(self) -> None:
@@ -55,6 +66,27 @@ class Health:
         since = trio.current_time() - window
         slow = [end - began for began, end in self._saves if end > since and end - began >= SLOW]
         return slow if len(slow) >= SLOW_SAVES or sum(slow) > self.stall_limit else []
+
+    def saves_within(self, window: float) -> int:
+        since = trio.current_time() - window
+        return sum(end > since for _, end in self._saves)
+
+    @property
+    def typical_save_s(self) -> float:
+        """The median time of the last few saves. Saves that are too old count as 0."""
+        since = trio.current_time() - TYPICAL_WINDOW_S
+        times = [end - began for began, end in self._saves if end > since]
+        return sorted(([0.0] * TYPICAL_OF + times)[-TYPICAL_OF:])[TYPICAL_OF // 2]
+
+    @property
+    def last_save_s(self) -> float:
+        """The time of the last save, or of the current one if that has already taken longer."""
+        began, end = self._saves[-1] if self._saves else (0.0, 0.0)
+        now = trio.current_time()
+        return max(end - began, now - (now if self.save_began is None else self.save_began))
+
+    def write_is_late(self, now: float) -> None:
+        self.write_late_at, self.writes_late_since = now, min(now, self.writes_late_since)
 
     @property
     def event(self) -> str:
@@ -69,7 +101,7 @@ class Health:
     @property
     def rank(self) -> int:
         """How much this node should lead, compared with the others; 0 if it should not."""
-        return 0 if self._disk.standing.drained else self.priority
+        return 0 if self._disk.standing.drained or self.backoff.is_active else self.priority
 
     @property
     def is_quick(self) -> bool:
@@ -113,7 +145,10 @@ class Health:
 
     def update(self) -> None:
         """Tell the algorithm whether this node may lead."""
-        is_well = self.problem is None and self.wrong_state is None
-        self._raft.set_may_lead(is_well)
+        may_stay = self._log_event == "disk-slow" and self._raft.state.role is LEADER
+        can_save = self.log_problem is None or may_stay
+        self._raft.set_may_lead(
+            can_save and self.state_problem is None and self.wrong_state is None
+        )
         self._raft.set_reluctant(self.rank == 0)
         self.on_change()

@@ -1,7 +1,8 @@
 """`Lag`: for how long this node has failed to apply what the cluster has committed.
 
 Such a node may still reach the leader. Its waiters would then keep their places in a lock's queue
-without ever learning that it is their turn, and its watchers would hear nothing.
+without ever learning that it is their turn, and its watchers would hear nothing. On a leader, `Lag`
+also measures for how long it has failed to commit.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import trio
 
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
+from raftd.raft.state import LEADER
 
 STUCK_TIMEOUTS = 3.5
 """A node is stuck after so many of the longest election timeouts: about the shortest TTL."""
@@ -30,6 +32,11 @@ class Lag:
         """The entry that was committed when `seconds` began to count."""
         self._got_stuck = trio.lowlevel.ParkingLot()
         self.seconds = 0.0
+        self._blocked_at = -1
+        """The commit index at the last look, if there were uncommitted entries."""
+        self.uncommitted_s = 0.0
+        """For how long this node has led without a commit although entries wait. Consecutive terms
+        add up."""
 
     @property
     def is_stuck(self) -> bool:
@@ -50,6 +57,7 @@ class Lag:
         while True:
             await trio.sleep(self._interval)
             self._look()
+            self._look_at_commits()
             if self.is_stuck:
                 self._got_stuck.unpark_all()
 
@@ -62,3 +70,11 @@ class Lag:
             self.seconds = 0.0
         elif state.leader is not None:
             self.seconds += self._interval
+
+    def _look_at_commits(self) -> None:
+        state = self._state
+        if state.commit_index != self._blocked_at:
+            self.uncommitted_s = 0.0
+        elif state.role is LEADER:
+            self.uncommitted_s += self._interval
+        self._blocked_at = state.commit_index if state.log.last_index > state.commit_index else -1

@@ -20,6 +20,7 @@ from raftd import errors
 from raftd.config import shared
 from raftd.node.admin.checks import Checks
 from raftd.node.admin.clocks import compare_clocks
+from raftd.node.admin.degradation import Degradation
 from raftd.node.admin.history import History, SavedState
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.log_view import LogFollower, LogView
@@ -35,6 +36,7 @@ from raftd.node.admin.reports import (
 from raftd.node.admin.reseeding import Reseeding
 from raftd.node.admin.status import Status
 from raftd.node.admin.trimming import Trimming
+from raftd.node.admin.write_test import WriteTest
 from raftd.node.algorithm import Algorithm
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import Snapshots
@@ -144,7 +146,9 @@ class Node:
             self.warnings,
             self.recorder.unplanned_elections,
         )
-        self.status_view = Status(core, self.applier, self.peers, examination)
+        write_test = WriteTest(core, self.writes)
+        self.status_view = Status(core, self.applier, self.peers, examination, self.lag, write_test)
+        self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
@@ -158,6 +162,7 @@ class Node:
             self.leases,
             self.status_view,
             self.leadership,
+            self.degradation,
             self.members,
             self.reseeding,
             self._events,
@@ -190,6 +195,7 @@ class Node:
                 self._contacts,
                 self.status_view,
                 self.leadership,
+                self.degradation,
                 self._checks,
                 self._trimming,
                 self.leases,

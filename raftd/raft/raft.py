@@ -265,6 +265,11 @@ class Raft:
             if state.role is not LEADER:
                 state.reset_election_deadline(now)
 
+    def abstain(self, until: float) -> None:
+        """Start no election before `until`, unless another server has led meanwhile. This server
+        still votes, and it still campaigns if a leader transfers leadership to it."""
+        self.state.abstains_until = until
+
     def snapshot_taken(self, now: float, metadata: SnapshotMetadata, compact_index: int) -> None:
         """Record that a snapshot is durable, and drop the log up to `compact_index` (section 7)."""
         self._now = now

@@ -22,6 +22,7 @@ def become_follower(state: State, now: float, term: int, leader: str | None) -> 
     if leader is not None and leader != state.leader:
         text = f"follows {leader} in term {term}"
         state.note(text, "info", event="leader-changed", peer=leader)
+        state.abstains_until = -math.inf
     state.role = Role.FOLLOWER
     state.leader = leader
     state.votes = {}

@@ -188,6 +188,8 @@ class State:
         self.may_lead = True
         self.is_reluctant = False
         """It campaigns only after all willing voters have had their turn."""
+        self.abstains_until = -math.inf
+        """It starts no election before this time, unless it has heard from a leader meanwhile."""
         self.told_removed = False
         """A member has said that this server was removed."""
         self.contradiction: str | None = None

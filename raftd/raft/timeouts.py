@@ -18,7 +18,9 @@ def timed_out(state: State, now: float) -> None:
     if state.role is LEADER:
         _lead_on(state, now)
     elif now >= state.election_deadline:
-        if state.may_campaign:
+        if now < state.abstains_until:
+            state.election_deadline = state.abstains_until
+        elif state.may_campaign:
             request_vote.start_pre_election(state, now)
         else:
             state.reset_election_deadline(now)

@@ -64,6 +64,9 @@ class View(Protocol):
     def commit_index(self) -> int: ...
 
     @property
+    def uncommitted_bytes(self) -> int: ...
+
+    @property
     def leader_commit(self) -> int: ...
 
     @property

@@ -15,6 +15,7 @@ things in a row, or happens a few times a second: use `in_task`, and trio's own 
     scheduler.soon(f)              at the end of this turn; once, however often it is asked for
     scheduler.next(f)              in the next turn; the only verb that other threads may use
     scheduler.at(time, f)          at that time; returns a Timer, which can be cancelled
+    scheduler.until(time)          the same for a task: returns a Promise to await
     scheduler.in_thread(f, *args)  f blocks: a thread runs it; returns a Promise of its result
     scheduler.in_task(f, *args)    f is async: a trio task runs it; returns a Promise of its result
     scheduler.readable(socket, f)  whenever the socket has something to read, until `forget(socket)`
@@ -177,6 +178,12 @@ class Scheduler:
             with suppress(RuntimeError):  # all tasks have just ended, and no other can begin
                 self._tasks.start_soon(task)
         return promise
+
+    def until(self, time: float) -> Promise[None]:
+        """Return a promise that is done at that time, in the same turn as other timers."""
+        reached: Promise[None] = Promise()
+        self.at(time, partial(reached.set, None))
+        return reached
 
     def in_thread(self, function: Callable[..., T], *args: object) -> Promise[T]:
         """The function is always run to its end, and a task that awaits it waits for that even when

@@ -35,6 +35,8 @@ log = logging.getLogger("raftd.transport")
 MUCH = 16 << 10
 """While more bytes than these are on their way, other requests use a second connection. Sending
 them takes half a second on the slowest link."""
+RECEIVERS = 48
+"""Requests that are handled at a time. Further ones wait."""
 LOOK_INTERVAL = 5.0
 """Seconds between two checks why peers are not connected."""
 TRIAL_TIMEOUT = 1.0
@@ -50,7 +52,7 @@ class Transport:
         listen: str,
         *,
         max_message_bytes: int,
-        receivers: int = 48,
+        receivers: int = RECEIVERS,
         max_connections: int = MAX_CONNECTIONS,
         credentials: Credentials | None = None,
         own_key: OwnKey | None = None,

@@ -111,10 +111,17 @@ class TransferResponse(msgspec.Struct, frozen=True, tag="transfer!"):
 
 
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
-    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores the fields."""
+    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores the fields,
+    and 0.3.0 the last three."""
 
     vitals: bool = False
     events: bool = False
+    probe: tuple[Name, ...] = ()
+    """Members to which the recipient first times a request: see raftd.node.admin.speeds."""
+    padding: bytes = b""
+    """Makes such a request large."""
+    is_slow: bool = False
+    """A follower complains that its leader answers or commits slowly."""
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):

@@ -91,7 +91,7 @@ async def test_a_request_that_the_algorithm_does_not_answer_is_given_up(
         request = last_entry_again(follower, ANY_ID)
         answer = exchange._answer_request(leader.name, request)
         with trio.fail_after((PATIENCE + 2) * exchange._timeout):
-            assert await answer is None
+            assert (await answer).failure == "busy"
         assert (leader.name, ANY_ID) not in exchange._unanswered
         assert follower.disk.last_index < index
         assert follower.stalled is not None

@@ -15,7 +15,7 @@ LOSS = 0.3
 """The share of packets that a link with heavy packet loss drops."""
 LARGE_KINDS = ("loses large messages", "sends no large messages", "receives no large messages")
 SLOW_KINDS = ("heavy packet loss", "slow uplink", "slow disk", "mostly stopped")
-KINDS = (*LARGE_KINDS, *SLOW_KINDS)
+KINDS = (*LARGE_KINDS, *SLOW_KINDS, "hung disk")
 
 
 def degrade(world, host, kind, random, share=1.0):
@@ -37,6 +37,8 @@ def degrade(world, host, kind, random, share=1.0):
             links |= dict.fromkeys(outward + inward, partial(_retransmissions, random, unit))
         case "slow uplink":
             links |= dict.fromkeys(outward, lambda size: 0.7 * unit * share)
+        case "narrow uplink":
+            links |= dict.fromkeys(outward, _Narrow(world))
         case "slow disk":
             host.slow_disk = 1.2 * unit * share
         case "hung disk":
@@ -68,6 +70,18 @@ class _SmallOnly:
         if PACKET_BYTES < size < MUCH and now >= self._blocked_until:
             self._blocked_until = now + 2 * self._unit
         return math.inf if size > PACKET_BYTES or now < self._blocked_until else 0.0
+
+
+class _Narrow:
+    """An uplink of 4 Mbit/s, on which each message waits for the earlier ones."""
+
+    def __init__(self, world):
+        self._world = world
+        self._free_at = 0.0
+
+    def __call__(self, size):
+        self._free_at = max(self._free_at, self._world.now) + size / 500_000
+        return self._free_at - self._world.now
 
 
 def _retransmissions(random, unit, size):

@@ -5,6 +5,7 @@ a healthy majority is quick   within `Plan.replacing`, writes, reads and keep-al
 an abandoned lease ends       beside a degraded host
 the status is truthful        a healthy node that has been unable to write for 15 s reports that it
                               cannot write, with a critical finding
+a hung disk is a disk fault   the findings about its node do not blame the network
 leadership does not flap      also if all hosts are equally slow, if disks hang, and with
                               priorities, drained nodes and members of 0.3.0
 
@@ -18,11 +19,13 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from random import Random
 
+import msgspec
 import trio
 
 from raftd.api.access import Caller
 from raftd.findings import CRITICAL
 from raftd.state_machine.kv.commands import Get, Put, encode
+from raftd.wire.client_messages import ReportRequest
 from tests.simulation import degradations
 from tests.simulation.degradations import KINDS, LARGE_KINDS
 from tests.simulation.locks import EXPECTED_ERRORS
@@ -52,8 +55,6 @@ class Degraded:
         self.faults = {}
         self.large_bytes = 0
         """If this is not 0, each round also writes a value of this size."""
-        self.recovery_s = 0.0
-        """How long it took from the fault to the first of the quick rounds."""
 
     async def check(self):
         """Degrade some hosts at random. Call this when all was repaired. Raises Violation."""
@@ -77,7 +78,10 @@ class Degraded:
             if {*faults.values()} & {*LARGE_KINDS}:
                 self.large_bytes = random.choice((3000, 20_000))
             old = names[len(faults) :][: random.randint(1, 4)] if dice < 0.35 else ()
-            await (self.beside_old_members(faults, old) if old else self.minority(faults))
+            if old:
+                await self.beside_old_members(faults, old, most_changes=4 + 4 * len(faults))
+            else:
+                await self.minority(faults)
 
     async def _calm_down(self):
         """Wait until the earlier faults have no effect on leadership any more."""
@@ -88,7 +92,7 @@ class Degraded:
                 return False
             healths = [each.node.core.health for each in up]
             is_best = leader.node.core.health.rank == max(each.rank for each in healths)
-            return is_best and not any(hasattr(each, "backoff") and each.backoff.is_active for each in healths)
+            return is_best and not any(each.backoff.is_active for each in healths)
 
         await trio.sleep(2 * self._timeout)
         await self._stage.until(is_calm)
@@ -98,32 +102,31 @@ class Degraded:
 
     async def minority(self, faults):
         """The healthy majority recovers, and then keeps its leader."""
-        async with self._degraded(faults):
-            began = self._world.now
-            self.recovery_s = await self._until_quick(self._plan.replacing * len(faults)) - began
-            self._world.say(f"recovered after {self.recovery_s:.1f} s")
+        async with self.faulty(faults):
+            self._world.say(f"recovered after {await self.recover():.1f} s")
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._abandon)
-                await self._watch(most_changes=1)
+                await self._watch(most_changes=len(faults) - 1)
             await self._until_quick(self._timeout)
+            await self.check_hung_disks()
 
-    async def beside_old_members(self, faults, old):
+    async def beside_old_members(self, faults, old, most_changes):
         """A leader of 0.3.0 returns leadership by priority each time that a back-off expires."""
         for name in old:
             as_release_0_3(self._world.nodes[name].process)
-        async with self._degraded(faults):
-            await self._watch(most_changes=4 + 4 * len(faults))
+        async with self.faulty(faults):
+            await self._watch(most_changes)
 
     async def all_alike(self, kind, share=0.4):
         await self.outage(dict.fromkeys(self._world.nodes, kind), share)
 
     async def outage(self, faults, share=1.0):
         """No voter would be a better leader."""
-        async with self._degraded(faults, share):
+        async with self.faulty(faults, share):
             await self._watch(most_changes=0)
 
     @asynccontextmanager
-    async def _degraded(self, faults, share=1.0):
+    async def faulty(self, faults, share=1.0):
         self.faults = faults
         for name, kind in faults.items():
             degradations.degrade(self._world, self._world.nodes[name], kind, self._random, share)
@@ -134,8 +137,14 @@ class Degraded:
             nursery.cancel_scope.cancel()
         degradations.repair(self._world)
         self.faults = {}
+        await self._revoke()
 
     # ---- properties
+
+    async def recover(self):
+        """Return the seconds until a healthy node leads and all calls are quick."""
+        began = self._world.now
+        return await self._until_quick(self._plan.replacing * len(self.faults)) - began
 
     async def _until_quick(self, seconds, *, leases=True):
         """Return when the first of ROUNDS quick rounds began."""
@@ -151,7 +160,9 @@ class Degraded:
 
     async def _round(self, leases):
         """Make each kind of call through each healthy node. Return what was slow, or None."""
-        limit = self._plan.quick + 0.1
+        limit, leader = self._plan.quick + 0.1, self._world.leader()
+        if leader is not None and self.faults.get(leader.name) == "slow disk":
+            return f"{leader.name} still leads"  # only some calls wait for the leader's disk
         for name, host in self._world.nodes.items():
             if name in self.faults:
                 continue
@@ -198,7 +209,7 @@ class Degraded:
             await trio.sleep(self._timeout * self._random.uniform(0.2, 0.8))
 
     def _is_exempt(self, name):
-        """A status takes as long as the node is stopped, and a release of 0.3.0 is what it is."""
+        """A status takes as long as the node is stopped, and 0.3.0 does not report all outages."""
         host = self._world.nodes[name]
         return host.run_period or host.stalls or getattr(host.process, "is_old", False)
 
@@ -212,8 +223,20 @@ class Degraded:
             codes = [each.code for each in status.findings]
             raise Violation(TRUTHFUL, f"{process.name} beside {self.faults} reports {codes}")
 
+    async def check_hung_disks(self):
+        process = self._healthy_process
+        status = await process.order(process.node.status, timeout=1.0)
+        for name in [name for name, kind in self.faults.items() if kind == "hung disk"]:
+            codes = {each.code for each in status.findings if each.subject == name}
+            if "disk-stalled" not in codes or codes & {"link-down", "member-down"}:
+                raise Violation("a hung disk is a disk fault", f"{name} has {sorted(codes)}")
+
+    @property
+    def _healthy_process(self):
+        return next(each for each in self._world.up if each.name not in self.faults)
+
     async def _abandon(self):
-        process = next(each for each in self._world.up if each.name not in self.faults)
+        process = self._healthy_process
         with trio.move_on_after(self._plan.handing_on), suppress(*EXPECTED_ERRORS):
             await self._stage.ended(await self._stage.grant(process, self._plan.least_ttl))
             return
@@ -242,7 +265,37 @@ class Degraded:
         held = await process.order(keep_alive, self._lease, caller=Caller(1), timeout=self._timeout)
         locks.promise(process, held)
 
+    async def _revoke(self):
+        while self._lease and self._lease not in self._world.locks.gone:
+            with suppress(*EXPECTED_ERRORS):
+                await self._stage.revoke(self._world.up[0], self._lease)
+            await trio.sleep(self._timeout)
+
 
 def as_release_0_3(process):
     """Make a running node behave as 0.3.0 does: it neither measures nor replaces a slow leader."""
-    process.is_old = True
+
+    async def nothing():
+        pass
+
+    async def everybody(voters):
+        return set(voters)
+
+    def handle_report(request):
+        return answer(ReportRequest(request.vitals))
+
+    def report():
+        return msgspec.structs.replace(original(), save_ms=0, last_save_ms=0, uncommitted_ms=0)
+
+    async def ask_voters(*args):
+        reports = await ask(*args)
+        return {name: msgspec.structs.replace(each, failures=0) for name, each in reports.items()}
+
+    node, process.is_old = process.node, True
+    answer, original = node.status_view.handle_report, node.status_view.report
+    node.status_view.handle_report, node.status_view.report = handle_report, report
+    ask, node.leadership._ask_voters = node.leadership._ask_voters, ask_voters
+    node.degradation._compare = nothing
+    node.core.health.backoff.lost_leadership = bool
+    node.leadership._not_much_slower = everybody
+    node._contacts._noticeable = math.inf

@@ -18,7 +18,7 @@ import trio
 from raftd.raft.messages import Request, RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
-from raftd.transport.transport import Unreachable
+from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import Certified, OwnKey, Trust
 from raftd.wire import codec
 from raftd.wire.client_messages import ForwardRequest
@@ -66,6 +66,8 @@ class Port:
         self._peers: set[str] = set()
         self._calls: dict[Call, None] = {}
         self.handler: Handler | None = None
+        self.receivers = RECEIVERS
+        """Those that are free. Without one, a request is lost."""
         self.guests = None
         self.shown: Certified | None = None
         """Its own certificate. None without TLS."""
@@ -247,9 +249,14 @@ class Network:
                 port.refusing.add(process.name)
                 self._carry(call.to, call.sender.name, self._end, call, call.fail, "refused")
                 return
+        if not process.port.receivers:
+            self._world.count("no free receiver")
+            return
+        process.port.receivers -= 1
         handler(call.request, call.shown).when_done(partial(self._answer, process, call))
 
     def _answer(self, process: Process, call: Call, answer: Promise[bytes | None]) -> None:
+        process.port.receivers += 1
         data = answer.result()
         if data is not None and not process.is_dead:
             late = self._lateness(process.name, call.sender.name, data)

@@ -305,6 +305,7 @@ def _with_degraded_hosts(plan: Plan) -> Plan:
         _with_lasting_faults(plan),
         lasting=False,
         degraded=True,
+        settings=msgspec.structs.replace(plan.settings, max_uncommitted_bytes=1 << 20),
         latency=min(plan.latency, 0.002),
         disk_latency=min(plan.disk_latency, 0.003),
         tick=min(plan.tick, 0.001),

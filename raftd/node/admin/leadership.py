@@ -8,6 +8,7 @@ after a restart, until it is undrained.
 
 A leader that only half works hands over, too: if it cannot apply, or if the others answer its
 requests but cannot send theirs. Its heartbeats would keep them from electing another.
+degradation.py replaces a leader that is slow, and priorities never hand leadership to a slow node.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import msgspec
 import trio
 
 from raftd.errors import CallFailed, NoQuorum, NoSuchMember, Refused
-from raftd.node.admin import transfers
+from raftd.node.admin import speeds, transfers
 from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import NodeReport
 from raftd.node.core import Core
@@ -103,7 +104,7 @@ class Leadership:
             raise Refused(
                 f"{target} is drained: first let it lead again with `raftctl undrain {target}`"
             )
-        if report is not None and report.priority == 0:
+        if report is not None and report.priority == 0 and not report.failures:
             raise Refused(
                 f"{target} has priority 0, so it leads only as a last resort; raise `priority` in"
                 " its configuration"
@@ -124,6 +125,9 @@ class Leadership:
             if self._term != state.current_term:
                 self._term, self._leads_since = state.current_term, now
                 compare_at = now + self._period
+                if core.raft.handed_over_term == self._term - 1:  # this node was chosen on purpose
+                    core.health.backoff.end()
+                    core.health.update()
             is_due = now >= compare_at
             if is_due:
                 compare_at = now + self._period
@@ -145,7 +149,7 @@ class Leadership:
 
     def _why_leave(self) -> Reason | None:
         state = self._state
-        if self._lag.is_stuck:
+        if self._lag.is_stuck and self._core.health.log_problem is None:
             return "stuck"
         has_led_long = trio.current_time() - self._leads_since > SILENCE * self._timeout
         cut_off = {name for name, each in state.progress.items() if each.answers} - self._callers()
@@ -172,7 +176,7 @@ class Leadership:
         reports = await self._ask_voters(ASK_TIMEOUT, matching if reason else state.peers)
         able = reports.keys() if reason == "unreachable" else self._callers()
         ranked = [
-            (_rank(report), report.last_index, name)
+            (report.rank, report.last_index, name)
             for name, report in reports.items()
             if name in able and report.problem is None and report.applied_index >= committed
         ]
@@ -180,8 +184,20 @@ class Leadership:
             ranked = [each for each in ranked if each[0] > own_rank]
         if reason is None:
             ranked = [each for each in ranked if reports[each[2]].uptime_ms >= self._period * 1000]
+        if ranked and reason in {None, "priority"}:
+            quick = await self._not_much_slower(reports)
+            ranked = [each for each in ranked if each[2] in quick]
+            if not ranked:
+                self._pause_longer()
         if ranked and self._may_hand_over:
             await self._hand_over_to(max(ranked)[2], reason or "priority")
+
+    async def _not_much_slower(self, voters: Iterable[str]) -> set[str]:
+        """Return those of `voters` that would commit about as quickly as this leader."""
+        found = await speeds.measure(self._core, self._peers, voters)
+        own = found.commit_time(self._state.name)
+        limit = max(speeds.noticeable(self._core.settings.raft), speeds.FACTOR * own)
+        return {name for name in found.reports if found.commit_time(name) <= limit}
 
     async def _hand_over_to(self, name: str, reason: Reason) -> None:
         """A transfer stops writes for a moment, so the pause doubles after each that fails."""
@@ -191,10 +207,13 @@ class Leadership:
             await transfers.hand_over(self._core, name, self._timeout, reason)
         except CallFailed as error:
             log.info("%s could not hand over: %s", own, error)
-            self._not_before = trio.current_time() + self._back_off
-            self._back_off = min(2 * self._back_off, self._period)
+            self._pause_longer()
         else:
             self._back_off = self._timeout
+
+    def _pause_longer(self) -> None:
+        self._not_before = trio.current_time() + self._back_off
+        self._back_off = min(2 * self._back_off, self._period)
 
     async def _ask_voters(
         self, timeout: float, among: Iterable[str] | None = None
@@ -204,7 +223,7 @@ class Leadership:
         state = self._state
         voters = filter(state.configuration.is_voter, state.peers if among is None else among)
         reports = await poll(self._peers, voters, timeout)
-        self._core.raft.rank({name: _rank(report) for name, report in reports.items()})
+        self._core.raft.rank({name: report.rank for name, report in reports.items()})
         return reports
 
     # ---- drained nodes
@@ -235,7 +254,7 @@ class Leadership:
         if drained == disk.standing.drained:
             return DrainResponse()
         reports = await self._ask_voters(min(ASK_TIMEOUT, timeout / 2)) if drained else {}
-        has_successor = any(map(_rank, reports.values()))
+        has_successor = any(report.rank for report in reports.values())
         if drained and not request.force and not has_successor:
             raise Refused(f"no other voter can lead now: {name} would have to, although drained")
         standing = msgspec.structs.replace(disk.standing, drained=drained)
@@ -251,7 +270,3 @@ class Leadership:
         if has_successor:
             await transfers.handed_over(self._core, timeout)
         return DrainResponse()
-
-
-def _rank(report: NodeReport) -> int:
-    return 0 if report.drained or report.problem is not None else report.priority

@@ -18,7 +18,12 @@ _decode = msgspec.msgpack.Decoder(NodeReport).decode
 
 
 async def poll(
-    peers: Peers, names: Iterable[str], timeout: float, *, vitals: bool = False
+    peers: Peers,
+    names: Iterable[str],
+    timeout: float,
+    *,
+    vitals: bool = False,
+    probe: tuple[str, ...] = (),
 ) -> dict[str, NodeReport]:
     """Return the reports of the members that answer within `timeout` seconds.
 
@@ -29,7 +34,7 @@ async def poll(
     async def ask(name: str) -> None:
         asked = trio.current_time()
         try:
-            response = await peers.call(name, ReportRequest(vitals), timeout)
+            response = await peers.call(name, ReportRequest(vitals, probe=probe), timeout)
             if isinstance(response, ReportResponse):
                 report = _decode(response.report)
                 if report.supports <= features.CHECKS and not _has_tables(response.report):

@@ -51,8 +51,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     disk_used_bytes: int
     uptime_ms: int
     has_quorum: bool
-    """true if this node leads, a majority answered within the last election timeout, and the disk
-    accepts writes"""
+    """true if this node leads, a majority answered within the last election timeout, entries are
+    being committed, and the disk accepts writes"""
     problem: str | None = None
     """why this node does not work: disk full, refused by its peers, ..."""
     peers: tuple[PeerReport, ...] = ()
@@ -76,6 +76,21 @@ class NodeReport(msgspec.Struct, frozen=True):
     began_at: int = 1
     """The index of the first entry of this cluster, as far as this node knows."""
     vitals: Vitals | msgspec.UnsetType = msgspec.UNSET
+    uncommitted_ms: int = 0
+    """For how long this leader has committed nothing, if that counts as an outage. 0.3.0 lacks this
+    field and the following ones."""
+    failures: int = 0
+    """The recent failures as the leader, while this node backs off (raftd.node.backoff)."""
+    save_ms: int = 0
+    last_save_ms: int = 0
+    """The typical and the last time of a write to the log."""
+    links_ms: dict[str, int] = {}
+    """The results of a probe, if one was requested."""
+
+    @property
+    def rank(self) -> int:
+        """How much this node should lead, compared with the others; 0 if it should not."""
+        return 0 if self.drained or self.failures or self.problem is not None else self.priority
 
     def missing(self, match_index: int) -> int:
         """How many entries a member lacks that has those up to `match_index`."""

@@ -6,13 +6,17 @@ import msgspec
 import trio
 
 import raftd
+from raftd.node.admin import speeds
 from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, PeerReport
+from raftd.node.admin.write_test import OUTAGE_S, WriteTest
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.diagnosis.examination import Examination
 from raftd.node.diagnosis.members import Diagnosis, wrong_clocks
+from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
+from raftd.quantities import duration
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role
@@ -28,7 +32,13 @@ _LOST = (
 
 class Status:
     def __init__(
-        self, core: Core, applier: Applier, peers: Peers, examination: Examination
+        self,
+        core: Core,
+        applier: Applier,
+        peers: Peers,
+        examination: Examination,
+        lag: Lag,
+        write_test: WriteTest,
     ) -> None:
         self._core = core
         self._state = core.state
@@ -36,15 +46,20 @@ class Status:
         self._applier = applier
         self._peers = peers
         self._examination = examination
+        self._lag = lag
+        self._write_test = write_test
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
         self._leader_since_ms: int | None = None
+        self._leaderless_since = self._started
 
     async def run(self) -> None:
         """Note when this node first saw the current leader."""
         while True:
             leader = (self._state.leader, self._state.current_term)
             if leader != self._leader:
+                if self._leader[0] is not None:
+                    self._leaderless_since = trio.current_time()
                 self._leader = leader
                 self._leader_since_ms = self._now_ms() if leader[0] is not None else None
             await self._core.roles_changed.park()
@@ -53,7 +68,17 @@ class Status:
         """Answer another node that asks for this one's status."""
         if request.vitals:
             return self._core.scheduler.in_task(self._answer_with_vitals)
-        return Promise.done(ReportResponse(msgspec.msgpack.encode(self.report())))
+        if request.probe:
+            return self._core.scheduler.in_task(self._answer_probe, request.probe)
+        report = self.report()
+        if report.failures:  # a leader of 0.3.0 would otherwise return leadership by priority
+            report = msgspec.structs.replace(report, priority=0)
+        return Promise.done(ReportResponse(msgspec.msgpack.encode(report)))
+
+    async def _answer_probe(self, names: tuple[str, ...]) -> ReportResponse:
+        links_ms = await speeds.probe(self._core, self._peers, names)
+        report = msgspec.structs.replace(self.report(), links_ms=links_ms)
+        return ReportResponse(msgspec.msgpack.encode(report))
 
     async def _answer_with_vitals(self) -> ReportResponse:
         began_ms = self._now_ms()
@@ -71,6 +96,7 @@ class Status:
         role = "learner" if learner and state.role is Role.FOLLOWER else state.role.value
         if state.is_removed and state.role is not Role.LEADER:
             role = "removed"
+        is_stalled = state.role is Role.LEADER and self._lag.uncommitted_s >= OUTAGE_S
         return NodeReport(
             state.name,
             raftd.__version__,
@@ -85,7 +111,7 @@ class Status:
             state.snapshot.last_included_index,
             self._core.disk.size_bytes,
             int((now - self._started) * 1000),
-            self._core.raft.has_quorum() and problem is None,
+            self._core.raft.has_quorum() and problem is None and not is_stalled,
             problem or self._outside() or self._refused_by(),
             tuple(
                 PeerReport(
@@ -106,6 +132,10 @@ class Status:
             self._examination.warning,
             self._now_ms(),
             self._core.machine.began_at,
+            uncommitted_ms=int(self._lag.uncommitted_s * 1000) if is_stalled else 0,
+            failures=self._health.backoff.failures,
+            save_ms=int(self._health.typical_save_s * 1000),
+            last_save_ms=int(self._health.last_save_s * 1000),
         )
 
     def _now_ms(self) -> int:
@@ -129,10 +159,13 @@ class Status:
     async def cluster(self, *, timeout: float) -> ClusterStatus:
         """Ask all other members, for at most `timeout` seconds, and combine the answers."""
         state = self._state
-        asked_ms = self._now_ms()
+        asked_ms, deadline = self._now_ms(), trio.current_time() + timeout
+        self._write_test.start()
         examined = self._core.scheduler.in_task(self._examination.vitals)
         reports = await poll(self._peers, state.peers, timeout, vitals=True)
         vitals = await examined
+        if self._core.raft.has_quorum() or any(each.has_quorum for each in reports.values()):
+            await self._write_test.wait(deadline)
         reports[state.name] = msgspec.structs.replace(
             self.report(), time_ms=asked_ms, vitals=vitals
         )
@@ -159,7 +192,8 @@ class Status:
             for name in configuration.members
         )
         healthy = {each.name for each in members if each.reachable and each.problem is None}
-        writable = leader is not None and leader.has_quorum
+        reason = self._why_not(leader, own, healthy)
+        writable = reason is None
         spare = _spare(configuration.voters, healthy)
         if configuration.is_joint:
             spare = min(spare, _spare(configuration.outgoing_voters, healthy))
@@ -171,7 +205,7 @@ class Status:
             leader=leader.name if leader is not None else own.leader,
             leader_since_ms=(leader or own).leader_since_ms,
             writable=writable,
-            reason=None if writable else self._why_not(leader, own, healthy),
+            reason=reason,
             voters=len(configuration.voters),
             quorum=quorum.size(configuration.voters),
             failures_tolerated=max(0, spare) if writable else 0,
@@ -185,8 +219,11 @@ class Status:
             removed=state.is_removed,
         )
 
-    def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str:
+    def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str | None:
+        """Return why a write through this node would fail, or None if it would succeed."""
         configuration = self._state.configuration
+        if leader is not None and leader.has_quorum:
+            return self._why_not_here(leader.name)
         if (outside := self._outside()) is not None:
             return f"{own.name} {outside}"
         voters = len(configuration.voters)
@@ -202,7 +239,22 @@ class Status:
                 if own.leader is not None
                 else "no leader yet: an election is under way"
             )
+        if leader.uncommitted_ms and not leader.problem:
+            silence = duration(leader.uncommitted_ms)
+            return f"{leader.name} leads but has not committed a write for {silence}"
         return f"{leader.name} leads but {leader.problem or 'has not reached a majority lately'}"
+
+    def _why_not_here(self, leader: str) -> str | None:
+        """Return why this node cannot write although the leader works, or None."""
+        state = self._state
+        is_cut_off = state.leader is None and self._outside() is None
+        if is_cut_off and trio.current_time() - self._leaderless_since >= OUTAGE_S:
+            return f"{state.name} does not hear from the leader, {leader}"
+        if seconds := self._write_test.failing_s:
+            return (
+                f"no write through {state.name} has succeeded for {duration(int(seconds * 1000))}"
+            )
+        return None
 
     def _member(
         self,

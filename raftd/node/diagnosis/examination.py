@@ -98,8 +98,11 @@ class Examination:
     def _trouble_with(self, name: str) -> str | None:
         """Messages that were lost say nothing about a member that has all entries by now."""
         why = self._peers.trouble_with(name)
-        is_over = why is not None and loses_large(why) and name not in self._seen_behind
-        return None if is_over else why
+        state = self._core.state
+        is_behind = (
+            name in state.progress and state.progress[name].match_index < state.log.last_index
+        )
+        return None if why is not None and loses_large(why) and not is_behind else why
 
     async def _look_at_disks(self, done: trio.Event) -> None:
         core, in_thread = self._core, self._core.scheduler.in_thread
@@ -141,6 +144,10 @@ class Examination:
                 " else keeps the disk busy, or use a faster one"
             )
             yield finding("disk-slow", name, cause, _SHOW_DISKS, name)
+        if (backoff := self._core.health.backoff).is_active:
+            left = duration(int((backoff.until - trio.current_time()) * 1000))
+            cause = f"avoids leadership for another {left}, because {backoff.cause}"
+            yield finding("leader-degraded", name, cause, "raftctl explain")
         if (count := self._elections(ELECTIONS_WINDOW_S)) >= ELECTIONS:
             cause = f"{count} unplanned elections in the last {ELECTIONS_WINDOW_S / 60:.0f} min"
             yield finding("elections-frequent", CLUSTER, cause, "raftctl explain")

@@ -95,18 +95,23 @@ class Diagnosis:
     def _quorum(self) -> Iterator[Finding]:
         status, reason = self._status, f"cannot write: {self._status.reason}"
         working = [m for m in status.members if m.voter and m.reachable and not m.problem]
+        leader_works = self._leader is not None and self._leader.has_quorum
+        if leader_works and self._reports[status.node].leader is None:
+            cause = f"cannot serve clients: it does not hear from the leader, {status.leader}"
+            yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
         if status.writable:
             yield from self._tolerance([each.name for each in working])
-            if self._reports[status.node].leader is None:
-                cause = f"cannot serve clients: it does not hear from the leader, {status.leader}"
-                yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
         elif status.removed or not status.members:
             yield finding("not-a-member", status.node, reason, _journal(status.node), status.node)
+        elif leader_works:
+            yield finding("no-progress", CLUSTER, reason, "raftctl doctor", status.node)
         elif status.voters > 1 and not self._refusing and self._reports.keys() == {status.node}:
             yield self._isolated(reason)
         elif len(working) < status.quorum:
             other = next((m.name for m in status.members if m.voter and not m.reachable), None)
             yield finding("no-quorum", CLUSTER, reason, "raftctl doctor", other)
+        elif self._leader is not None and self._leader.uncommitted_ms:
+            yield finding("no-progress", CLUSTER, reason, "raftctl doctor", status.leader)
         else:
             yield finding("no-leader", CLUSTER, reason, "raftctl explain")
 

@@ -24,6 +24,7 @@ MAX_REPEATS = 10
 """Events of one kind, term and day. A flapping link or disk must not displace the elections."""
 _DAY_MS = 86_400_000
 _TEXT_LENGTH = 200
+_DEGRADED = {"no-progress", "slow"}
 
 
 class Recorder:
@@ -98,7 +99,9 @@ class Recorder:
         if state.leader == state.name:
             self._transfer = state.transfer
         if state.transfer is not None:
-            self._reason = self._inability() or (self._core.raft.transfer_reason, "")
+            reason = self._core.raft.transfer_reason
+            details = self._core.health.backoff.cause if reason in _DEGRADED else ""
+            self._reason = self._inability() or (reason, details)
         is_same = (state.leader, state.current_term) == (self._leader, self._term)
         if is_same and self._is_lost:
             if self._loss_is_recorded:
@@ -174,7 +177,8 @@ class Recorder:
         is_replaced = self._state.current_term > self._term
         if transfer is not None and transfer.sent and is_replaced and has_quorum:
             raft.handed_over_term = self._term  # an answer has overtaken the RequestVote
-        if raft.handed_over_term == self._term and self._reason[0]:
+        is_degraded = transfer is not None and self._reason[0] in _DEGRADED
+        if is_degraded or (raft.handed_over_term == self._term and self._reason[0]):
             return self._reason
         if not has_quorum:
             return "no-quorum", ""

@@ -5,17 +5,21 @@ changed for the first time, and by a new node, which does not know the others ye
 every new member for its id. So a member cannot come back with an empty disk and be taken for the
 one that promised its votes and entries. If a node hears from no leader, it asks the others whether
 it is still a member. A follower also calls its leader from time to time, which so learns that it
-can be reached (raftd.node.admin.leadership).
+can be reached (raftd.node.admin.leadership). If that call or a write was slow, the next call
+complains (raftd.node.admin.degradation).
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
+from itertools import count
 
 import trio
 
 from raftd.journal import events
+from raftd.node.admin.speeds import noticeable
 from raftd.node.core import Core
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft.configuration import Configuration
@@ -28,6 +32,7 @@ log = logging.getLogger("raftd.raft")
 
 LEADERLESS = 3
 """After so many election timeouts without a leader, a node asks whether it is still a member."""
+_GOLDEN_RATIO = 0.618034
 
 
 class Contacts:
@@ -40,6 +45,10 @@ class Contacts:
             name: url for name, url in configured.items() if name != core.state.name
         }
         self._timeout = core.settings.raft.election_timeout[0]
+        self._health = core.health
+        self._noticeable = noticeable(core.settings.raft)
+        self._last_call = ("", 0.0, 0.0)
+        """To a leader: its name, when the call began, and how long it took."""
         self._latest: tuple[int, Configuration] | None = None
         self._since: Mapping[str, int] = {}
         self._is_open = True
@@ -104,7 +113,7 @@ class Contacts:
     async def run(self) -> None:
         """Ask new members for their ids and, without a leader, all whether this one is a member."""
         asked = trio.current_time()
-        while True:
+        for number in count():
             self._changed = trio.Event()
             unknown = [name for name in self.addresses if not self._peers.has_met(name)]
             now = trio.current_time()
@@ -117,7 +126,8 @@ class Contacts:
             async with trio.open_nursery() as nursery:
                 for name in unknown:
                     nursery.start_soon(self._ask, name)
-            with trio.move_on_after(self._timeout):
+            # The pause varies, so that calls cannot keep in step with a leader's periodic stops.
+            with trio.move_on_after(self._timeout * (0.75 + number * _GOLDEN_RATIO % 1 / 2)):
                 await self._changed.wait()
 
     def _hears_no_leader(self, now: float) -> bool:
@@ -129,7 +139,11 @@ class Contacts:
         )
 
     async def _ask(self, name: str) -> None:
-        try:
-            await self._peers.call(name, ReportRequest(), self._timeout)
-        except (Unreachable, PeerRefused):
-            return
+        called, before, took = self._last_call
+        is_slow = took >= self._noticeable or self._health.write_late_at >= before
+        leads, began = name == self._state.leader, trio.current_time()
+        request = ReportRequest(is_slow=leads and name == called and is_slow)
+        with suppress(Unreachable, PeerRefused):
+            await self._peers.call(name, request, self._timeout)
+        if leads:
+            self._last_call = (name, began, trio.current_time() - began)

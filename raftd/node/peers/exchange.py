@@ -17,7 +17,7 @@ from raftd.raft.messages import InstallSnapshotRequest, Request, Response
 from raftd.raft.update import Outgoing
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
-from raftd.transport.transport import Unreachable
+from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import Certified
 from raftd.wire.client_messages import RosterRequest, RosterResponse
 
@@ -27,6 +27,9 @@ PATIENCE = 10
 """How many election timeouts a snapshot may take, and the algorithm to answer a request."""
 MAX_CALLS = 64
 """Requests to one peer that may be without an answer. Further ones count as lost."""
+MAX_WAITING = RECEIVERS // 2
+"""Requests that may wait for this node's disk before heartbeats are refused. Each occupies one of
+the transport's receivers, and a status must still find one."""
 REFUSAL_DELAY = 1.0
 """Seconds after which a node without disk space refuses what it would have to save. At once, the
 leader would send it again with each heartbeat. Without an answer, the leader would take the network
@@ -119,11 +122,17 @@ class Exchange:
             refusal = partial(answer.set, failed(Busy(problem)))
             self._scheduler.at(trio.current_time() + REFUSAL_DELAY, refusal)
             return answer
-        late = trio.current_time() + PATIENCE * self._timeout
+        late = trio.current_time() + self._patience(request)
         self._unanswered[key] = (self._scheduler.at(late, partial(self._drop, key)), answer)
         self._inbox.append((sender, request))
         self._scheduler.soon(self._take_inbox)
         return answer
+
+    def _patience(self, request: Request) -> float:
+        """Return the seconds for which the response may wait for the disk."""
+        if len(self._unanswered) >= MAX_WAITING and not _is_large(request):
+            return 0.0
+        return self._timeout * (PATIENCE if self._health.problem is None else 0.5)
 
     def _take_inbox(self) -> None:
         """Pass requests that arrived together to the algorithm in the order in which they were
@@ -136,8 +145,9 @@ class Exchange:
             self._raft.receive(sender, request)
 
     def _drop(self, key: tuple[str, int]) -> None:
-        """Give up a request that the algorithm has not answered, for example if the disk stalls."""
-        self._unanswered.pop(key)[1].set(None)
+        """Refuse a request that the algorithm has not answered, because the disk hangs. Without a
+        response, the sender would take the connection for dead."""
+        self._unanswered.pop(key)[1].set(failed(Busy("the request waits for a write to the disk")))
 
 
 def _answer_for_client(

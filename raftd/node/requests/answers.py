@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftd.node.admin.degradation import Degradation
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.members import Members
 from raftd.node.admin.reseeding import Reseeding
@@ -23,6 +24,7 @@ from raftd.wire.client_messages import (
     MembersRequest,
     ReadIndexRequest,
     ReportRequest,
+    ReportResponse,
     TransferRequest,
 )
 
@@ -35,6 +37,7 @@ class Answers:
         leases: Leases,
         status: Status,
         leadership: Leadership,
+        degradation: Degradation,
         members: Members,
         reseeding: Reseeding,
         events: Gathering,
@@ -44,6 +47,7 @@ class Answers:
         self._leases = leases
         self._status = status
         self._leadership = leadership
+        self._degradation = degradation
         self._members = members
         self._reseeding = reseeding
         self._events = events
@@ -62,9 +66,7 @@ class Answers:
             case AgeRequest():
                 promise = self._leases.handle_age(message)
             case ReportRequest():
-                promise = (
-                    self._events.handle() if message.events else self._status.handle_report(message)
-                )
+                promise = self._report(sender, message)
             case TransferRequest():
                 promise = self._leadership.handle_transfer(message)
             case DrainRequest():
@@ -76,3 +78,8 @@ class Answers:
             case _:
                 promise = Promise.done(None)
         return promise
+
+    def _report(self, sender: str, request: ReportRequest) -> Promise[ReportResponse]:
+        if request.is_slow:
+            self._degradation.suspect(sender)
+        return self._events.handle() if request.events else self._status.handle_report(request)

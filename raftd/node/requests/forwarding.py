@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from raftd.errors import Busy, NoQuorum, Refused
+from raftd.errors import Busy, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.entry_size import EntrySize
@@ -54,6 +54,12 @@ class _Batch:
         self.results += results[start : start + self.count - done]
         if self.is_applied:
             self.answer.set(ForwardResponse(tuple(self.results)))
+
+    def dismiss(self) -> None:
+        """End the request, for which its sender no longer waits. If this leader applies slowly,
+        such requests would otherwise occupy all receivers of the transport."""
+        if not self.answer.is_done:
+            self.answer.fail(OutcomeUnknown("the leader has not applied the command yet"))
 
     def ask_again(self) -> Answer:
         """The earlier answer was lost, or was a promise that the sender cannot use."""
@@ -144,6 +150,8 @@ class Forwarding:
         batch = _Batch(name, request, first)
         batch.is_promise_due = request.wants_promise and self._raft.expect_promise(name)
         sender.number = request.number
+        if len(sender.recent) == sender.recent.maxlen:
+            sender.recent[0].dismiss()
         sender.recent.append(batch)
         self._open.append(batch)
         return batch.answer

@@ -17,6 +17,7 @@ in which they were proposed here.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from itertools import count
 
@@ -49,6 +50,7 @@ class Writes:
         self._state = core.state
         self._scheduler = core.scheduler
         self._machine = core.machine
+        self._health = core.health
         self._took = core.timings.commit.observe
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
@@ -127,6 +129,11 @@ class Writes:
 
     def _expire(self, now: float) -> bool:
         """End the writes whose time is over. Returns whether others still wait."""
+        oldest = next(iter((self._sent or self._queue).values()), None)
+        if oldest is not None and now >= min(
+            oldest.deadline, oldest.began + self._health.stall_limit
+        ):
+            self._health.write_is_late(now)
         for each in [each for each, write in self._queue.items() if write.deadline <= now]:
             self._queue.pop(each).fail(NoQuorum(f"{self._why_queued}; nothing was done"))
         late = [each for each, write in self._sent.items() if write.deadline <= now]
@@ -185,6 +192,7 @@ class Writes:
 
     def done(self, writes: Batch, results: Sequence[bytes]) -> None:
         now = trio.current_time()
+        self._health.writes_late_since = math.inf
         for each, result in zip(writes, results, strict=False):
             writes[each].set(result)
             if (write := self._sent.pop(each, None)) is not None:
@@ -209,12 +217,14 @@ class Writes:
         sent = self._sent
         if not sent:
             return
-        now = trio.current_time()
+        now, waiting = trio.current_time(), len(sent)
         for entry, result in zip(entries, results, strict=True):
             write = sent.pop(entry.record[ID_IN_RECORD], None)
             if write is not None:
                 self._took(now - write.began)
                 write.set(result)
+        if len(sent) < waiting:
+            self._health.writes_late_since = math.inf
         if sent and entries[-1].term > self._sent_term:
             self._end_term()
         elif self._queue:

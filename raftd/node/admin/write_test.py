@@ -1,0 +1,50 @@
+"""`WriteTest` finds out for a status whether this node's writes still fail.
+
+Failed writes say nothing about the present, because their clients may have given up. So a status
+then makes a write of its own, which changes no key. A node whose writes succeed makes none.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+import trio
+
+from raftd.errors import CallFailed
+from raftd.node.core import Core
+from raftd.node.requests.writes import Writes
+from raftd.state_machine.kv.commands import Delete, encode
+
+OUTAGE_S = 5.0
+"""A status reports that this node cannot write after so many seconds without progress."""
+_KEY = b"raftd/write-test"
+
+
+class WriteTest:
+    def __init__(self, core: Core, writes: Writes) -> None:
+        self._core = core
+        self._writes = writes
+        self._ended = trio.Event()
+        self._ended.set()
+
+    @property
+    def failing_s(self) -> float:
+        """For how long no write of this node has succeeded, or 0 if that is less than OUTAGE_S."""
+        seconds = trio.current_time() - self._core.health.writes_late_since
+        return seconds if seconds >= OUTAGE_S else 0.0
+
+    def start(self) -> None:
+        """Start a test if writes have been failing and no test is under way."""
+        if self.failing_s and self._ended.is_set():
+            self._ended = trio.Event()
+            self._core.scheduler.in_task(self._write)
+
+    async def wait(self, deadline: float) -> None:
+        with trio.move_on_at(deadline):
+            await self._ended.wait()
+
+    async def _write(self) -> None:
+        with suppress(CallFailed):
+            await self._writes.propose(encode(Delete(_KEY)), uid=os.geteuid(), timeout=OUTAGE_S)
+        self._ended.set()

@@ -1,0 +1,72 @@
+"""`Backoff` keeps a node away from leadership for a while after it has failed as the leader.
+
+The node abstains from the election that follows, because its longer log could otherwise win it.
+Afterwards it campaigns only as a last resort, whatever its priority, as a drained node does. Both
+times double with each failure, and both expire, so that the only electable node still wins. A
+restart forgets the back-off. Times are multiples of the longest election timeout.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+import trio
+
+from raftd.node.algorithm import Algorithm
+
+FIRST = 30
+"""The length of the first back-off."""
+MAX_DOUBLINGS = 5
+MEMORY = 4
+"""Failures are forgotten after this many times the length of the last back-off."""
+MAX_ABSTENTION = 9
+LOSSES, LOSSES_WINDOW = 3, 60
+"""To lose leadership unintentionally so often within this time is a failure, too."""
+
+
+class Backoff:
+    """`timeout` is the longest election timeout, in seconds."""
+
+    def __init__(self, raft: Algorithm, timeout: float) -> None:
+        self._raft = raft
+        self._timeout = timeout
+        self._failures = 0
+        self._forgotten_at = -math.inf
+        self._losses: deque[float] = deque(maxlen=LOSSES)
+        self.until = -math.inf
+        """When the back-off expires, in trio's seconds."""
+        self.cause = ""
+        """Why the last back-off began, as a clause that begins with "it" or "its"."""
+
+    @property
+    def is_active(self) -> bool:
+        return trio.current_time() < self.until
+
+    @property
+    def failures(self) -> int:
+        """The number of recent failures during a back-off, and 0 at other times."""
+        return self._failures if self.is_active else 0
+
+    def begin(self, cause: str) -> None:
+        now = trio.current_time()
+        doublings = min(self._failures, MAX_DOUBLINGS) if now < self._forgotten_at else 0
+        length = FIRST * self._timeout * 2**doublings
+        self._failures, self.cause = doublings + 1, cause
+        self.until, self._forgotten_at = now + length, now + length * (1 + MEMORY)
+        self._losses.clear()
+        self._raft.abstain(min(1 + 2**self._failures, MAX_ABSTENTION) * self._timeout)
+
+    def end(self) -> None:
+        """End the back-off early. The next one is still twice as long."""
+        self.until = -math.inf
+
+    def lost_leadership(self) -> None:
+        """Record an unintended loss. A leader whose connections break again and again may never
+        lead for long enough to find out that it is degraded."""
+        now = trio.current_time()
+        self._losses.append(now)
+        if self.until <= now < self._forgotten_at:
+            self.begin("it lost leadership again soon after an earlier failure")
+        elif len(self._losses) == LOSSES and now - self._losses[0] <= LOSSES_WINDOW * self._timeout:
+            self.begin(f"it lost leadership {LOSSES} times in {now - self._losses[0]:.0f} s")
