@@ -6,6 +6,7 @@ import os
 import shutil
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -14,7 +15,9 @@ from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column
-from raftd.client.protocol import SNAPSHOTS
+from raftctl.text import clean
+from raftd.client.errors import CallError
+from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
 from raftd.storage import backup
 from raftd.storage.backup import NoBackup
 
@@ -30,6 +33,8 @@ raftctl snapshot save /backup/raftd-$(date +%F)
 raftctl snapshot inspect /backup/raftd-2026-11-23
 sqlite3 /backup/raftd-2026-11-23 'select count(*) from items'
 """
+_SAVE_WAIT_S, _TAKE_WAIT_S = 10.0, 1.0
+"""How long the node may try to catch up. A backup waits long enough for several elections."""
 
 
 @click.group(cls=Group, examples=_EXAMPLES)
@@ -44,14 +49,35 @@ def take(session: Session) -> None:
 
     The daemon takes one by itself whenever its log has grown enough. Writes go on meanwhile.
     """
-    parameters: dict[str, object] = {}
-    session.timeout = session.timeout or 3600.0
-    answer = session.call(f"{SNAPSHOTS}.Take", parameters, changes=True)["snapshot"]
+    answer, _ = _take(session, _TAKE_WAIT_S)
     if session.json:
         session.printer.json({"snapshot": answer})
         return
     size = units.size(answer["size"])
     session.printer.lines([f"snapshot up to entry {answer['last_included_index']}, {size}"])
+
+
+def _take(session: Session, wait_s: float) -> tuple[dict[str, Any], str | None]:
+    """Take a snapshot. Returns its description, and why it may be stale (None if it is current)."""
+    session.timeout = session.timeout or 3600.0
+    wait = {"timeout_ms": max(1, int(min(wait_s, session.timeout / 2) * 1000))}
+    try:
+        answer = session.call(f"{SNAPSHOTS}.Take", wait, changes=True)
+    except Failure as failure:
+        error = failure.__cause__
+        if not (isinstance(error, CallError) and error.name == INVALID_PARAMETER):
+            raise
+    else:
+        return answer["snapshot"], answer["stale_reason"]
+    # A daemon before 0.4.0 does not catch up by itself, but a linearizable read has that effect.
+    stale_reason = None
+    try:
+        session.call(f"{KV}.Range", {"limit": 1, **wait})
+    except Failure as failure:
+        if not isinstance(failure.__cause__, CallError):
+            raise
+        stale_reason = str(failure)
+    return session.call(f"{SNAPSHOTS}.Take", changes=True)["snapshot"], stale_reason
 
 
 @snapshot.command("list", examples="raftctl snapshot list")
@@ -81,10 +107,14 @@ def list_snapshots(session: Session) -> None:
 
 @snapshot.command(examples="raftctl snapshot save /backup/raftd-$(date +%F)")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--newest", is_flag=True, help="Save the newest snapshot; do not take a new one.")
+@click.option("--newest", is_flag=True, help="Save the last snapshot, which may be stale.")
 @pass_session
 def save(session: Session, file: Path, newest: bool) -> None:
     """Save the current state to FILE.
+
+    The backup contains every write that was acknowledged before this command started. If the node
+    cannot reach a quorum and catch up within 10 seconds, the command saves what the node has, warns
+    that the backup may be stale, and still exits with status 0. With `-o json`, check `stale`.
 
     FILE must not exist. It appears only when it is complete. It is a SQLite database that also
     contains the id of the cluster and the number of the last entry. `raftctl snapshot restore`
@@ -92,12 +122,17 @@ def save(session: Session, file: Path, newest: bool) -> None:
     """
     if file.exists():
         raise Failure(f"{file} exists already; choose another name")
-    if not newest:
-        session.timeout = session.timeout or 3600.0
-        session.call(f"{SNAPSHOTS}.Take", changes=True)
+    if newest:
+        stale_reason: str | None = "--newest omits the writes since the last snapshot"
+    else:
+        _, stale_reason = _take(session, _SAVE_WAIT_S)
     about = download.fetch(session, file, None)
+    if stale_reason is not None:
+        warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
+        print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
     if session.json:
-        session.printer.json({"file": str(file), **about._asdict()})
+        staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
+        session.printer.json({"file": str(file), **about._asdict(), **staleness})
         return
     size = units.size(about.size)
     session.printer.lines([f"saved all up to entry {about.last_included_index} to {file}, {size}"])

@@ -47,7 +47,7 @@ class Api:
         self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
         self.endpoints = Endpoints(node, self.store, urls)
-        self.exports = Exports(node, self.endpoints)
+        self.exports = Exports(node)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
         self.health = Health(node, self.store, self.locks)

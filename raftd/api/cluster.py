@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
 from raftd.api.access import Action, Caller, check
+from raftd.api.barrier import catch_up
 from raftd.api.limits import within
-from raftd.errors import Refused
+from raftd.errors import CallFailed, Refused
 from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 from raftd.node.events.event import Record
 from raftd.node.node import Node
+
+log = logging.getLogger("raftd.node")
 
 
 class Cluster:
@@ -74,9 +78,26 @@ class Cluster:
 
     # ---- snapshots
 
-    async def take_snapshot(self, *, caller: Caller) -> SnapshotInfo:
+    async def take_snapshot(
+        self, *, caller: Caller, timeout: float
+    ) -> tuple[SnapshotInfo, str | None]:
+        """Take a snapshot with every write that was acknowledged before this call.
+
+        If the node cannot catch up within `timeout`, it still takes a snapshot, because disaster
+        recovery needs one. Returns the snapshot, and why it may be stale (None if it is current).
+        """
         check(caller, Action.ADMINISTER)
-        return await self._node.take_snapshot()
+        needed_index, stale_reason = 0, None
+        try:
+            needed_index = await catch_up(self._node, timeout)
+        except CallFailed as error:
+            stale_reason = str(error)
+        snapshot = await self._node.take_snapshot()
+        if snapshot.last_included_index < needed_index:
+            stale_reason = "this node's state was being replaced by a snapshot from the leader"
+        if stale_reason is not None:
+            log.warning("the requested snapshot may lack acknowledged writes: %s", stale_reason)
+        return snapshot, stale_reason
 
     async def reseed(self, *, caller: Caller) -> SnapshotInfo:
         """Replace this node's state by the leader's."""

@@ -20,7 +20,8 @@ from typing import Any, BinaryIO
 import trio
 
 from raftd.api.access import Action, Caller, check_interval
-from raftd.api.endpoints import Endpoints
+from raftd.api.barrier import catch_up
+from raftd.api.endpoints import check_member
 from raftd.errors import Busy, NotPermitted
 from raftd.node.diagnosis.host import measure_space
 from raftd.node.node import Node
@@ -37,9 +38,8 @@ Write = Callable[[BinaryIO, Contents], object]
 class Exports:
     """One copy exists at a time. Other callers wait."""
 
-    def __init__(self, node: Node, endpoints: Endpoints) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
-        self._endpoints = endpoints
         self._turn = trio.StrictFIFOLock()
 
     @asynccontextmanager
@@ -55,8 +55,8 @@ class Exports:
             raise NotPermitted("only a client with all rights may copy all keys and leases")
         core = self._node.core
         async with self._turn:
-            await self._endpoints.probe(stale=False, caller=caller, timeout=timeout)
-            least = self._node.applied_index
+            check_member(self._node)
+            least = await catch_up(self._node, timeout)
             with trio.CancelScope(shield=True):
                 file = await core.scheduler.in_thread(_File, core.disk.path, core.disk.size_bytes)
             try:

@@ -99,7 +99,7 @@ async def test_a_remote_client_cannot_see_or_change_what_is_raftds(autojump_cloc
             lambda: cluster.log_follower(1, 1, caller=caller),
             lambda: cluster.snapshots(caller=caller),
             lambda: cluster.state(None, caller=caller),
-            lambda: cluster.take_snapshot(caller=caller),
+            lambda: cluster.take_snapshot(**REMOTE),
         ):
             with pytest.raises(errors.NotPermitted):
                 await call()

@@ -31,6 +31,7 @@ from raftd.raft.configuration import Configuration, Token
 from raftd.raft.key_changes import RenewKeys
 from raftd.scheduler.promise import Promise
 from raftd.storage.disk import DirectoryDamaged, StorageFailed
+from tests.simulation.backups import back_up
 from tests.simulation.host import Host
 from tests.simulation.threads import Killed
 
@@ -91,7 +92,8 @@ class Operators:
 
     def _take_snapshot(self) -> None:
         host = self._world.nemesis.victim()
-        self._order("snapshot on request", host, lambda node: node.take_snapshot())
+        order = partial(back_up, self._world, timeout=self._timeout / 4)
+        self._order("snapshot on request", host, order)
 
     def _reseed(self) -> None:
         self._order("reseeding", self._world.nemesis.victim(), lambda node: node.reseed())

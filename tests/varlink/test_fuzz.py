@@ -171,7 +171,7 @@ def test_any_json_as_parameters(method: str, data: st.DataObject) -> None:
 
 
 ALL_OPTIONAL = {"Txn", "ReadLog", "TransferLeadership", "Drain", "Undrain", "Fetch", "Session"}
-ALL_OPTIONAL |= {"ListClients", "ListAuthorities", "RenewKeys"}
+ALL_OPTIONAL |= {"ListClients", "ListAuthorities", "RenewKeys", "Take"}
 """Methods that need none of their parameters."""
 
 

@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from raftd.api.cluster import Cluster
+from raftd.api.limits import timeout_seconds
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
 
 PIECE = 256 << 10
 """bytes in one reply"""
+CATCH_UP_MS = 3000
+"""How long Take waits for a quorum by default. Without a quorum, the snapshot must still be done
+before a client with the usual timeout of 5 seconds gives up."""
 
 
 class Snapshots:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
-    async def take(self, call: Call) -> Reply:
-        return {"snapshot": await self._cluster.take_snapshot(caller=call.caller)}
+    async def take(self, call: Call, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, CATCH_UP_MS)
+        snapshot, reason = await self._cluster.take_snapshot(caller=call.caller, timeout=timeout)
+        return {"snapshot": snapshot, "stale": reason is not None, "stale_reason": reason}
 
     async def reseed(self, call: Call) -> Reply:
         return {"snapshot": await self._cluster.reseed(caller=call.caller)}
