@@ -61,6 +61,7 @@ CODES = {
     "job-overdue": Kind(),
     "reboot-stuck": Kind(blocks_reboot=True),
     "backup-failed": Kind(),
+    "backup-stale": Kind(),
     "backup-old": Kind(),
 }
 """The worst come first, and causes before their effects."""

@@ -196,6 +196,8 @@ def test_backups(tmp_path, monkeypatch):
     touch("var/lib/systemd/timers/stamp-raftd-backup@n1.timer", 20)
     touch("var/backups/raftd/n1/.failed", 20)
     assert codes(21) == ["backup-failed", "backup-old"]
+    touch("var/backups/raftd/n1/2T1Z.stale.db", 21)
+    assert codes(21) == ["backup-failed", "backup-stale", "backup-old"]
 
 
 def test_the_manual_has_each_code_with_its_severity_and_whether_it_blocks():

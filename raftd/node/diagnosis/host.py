@@ -69,6 +69,9 @@ def _backups(name: str, now: float) -> Iterator[Finding]:
         age_s = now - (directory / ".failed").stat().st_mtime
         cause = f"its last backup failed {duration(int(age_s * 1000))} ago"
         yield finding("backup-failed", name, cause, f"journalctl -e -u {unit}", name)
+    for stale in sorted(directory.glob("*Z.stale.db"))[-1:]:
+        cause = f"its last backup, {stale.name}, may lack acknowledged writes"
+        yield finding("backup-stale", name, cause, f"systemctl start {unit}", name)
     enabled = _timer(name).lstat().st_mtime
     newest = max((each.stat().st_mtime for each in directory.glob("*Z.db")), default=0.0)
     if any(ROOT.glob("etc/systemd/system/raftd-backup@*.timer*")):  # it may have another schedule
@@ -78,5 +81,5 @@ def _backups(name: str, now: float) -> Iterator[Finding]:
         is_old = now - max(newest, enabled) > BACKUP_AGE_S
     if is_old:
         age = duration(int((now - (newest or enabled)) * 1000))
-        cause = f"its backup timer has saved nothing for {age}"
+        cause = f"its backup timer has saved no current backup for {age}"
         yield finding("backup-old", name, cause, f"systemctl start {unit}", name)
