@@ -50,7 +50,10 @@ def files(directory: Path, name: str) -> TlsFiles:
 
 def client_of(directory: Path, name: str) -> ssl.SSLContext:
     """A context that connects with the certificate of `name`."""
-    return credentials.context_of(ssl.PROTOCOL_TLS_CLIENT, files(directory, name))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(directory / "ca.pem")
+    context.load_cert_chain(directory / f"{name}.pem", directory / f"{name}.key")
+    return context
 
 
 def of(directory: Path, name: str) -> Credentials:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftctl import change_view, encoding, status_view, table
+from raftctl import change_view, pem_file, status_view, table
 from raftctl.commands import members_keys, members_units
 from raftctl.commands.status import fetch
 from raftctl.completion import complete_members
@@ -18,6 +18,7 @@ from raftctl.options import Group, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean
+from raftd import pem
 from raftd.client.protocol import NODE
 
 if TYPE_CHECKING:
@@ -199,7 +200,8 @@ def revoke(session: Session, /, file: str) -> None:
     certificate was removed, lost or sold, so that nobody can use the certificate. No node needs a
     restart, and a node that is down gets the list as soon as it is back.
     """
-    revoked = encoding.value(None, file, base64=False).decode(errors="replace")
+    remedy = "give the file crl.pem that `raftd certificates --revoke` writes"
+    revoked = pem_file.read(file, pem.REVOCATION_LIST, remedy, ExitCode.REFUSED)
     parameters = {"revoked": revoked, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RevokeCertificates", parameters, changes=True)
     if session.json:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import msgspec
 
+from raftd import pem
 from raftd.api.access import Action, Caller, check
 from raftd.api.limits import STATUS_TIMEOUT_MS
 from raftd.config import join, shared
@@ -59,6 +62,8 @@ class Members:
     async def revoke_certificates(self, revoked: str, *, caller: Caller, timeout: float) -> int:
         """Make all nodes reject the certificates in this list (PEM). Returns the entry's index."""
         check(caller, Action.ADMINISTER)
+        with suppress(pem.PemError):  # the leader explains why it rejects such a text
+            revoked = pem.extract(revoked.encode(), pem.REVOCATION_LIST)
         report = await self._node.change_members(
             RevokeCertificates(revoked), dry_run=False, force=False, timeout=timeout
         )

@@ -16,10 +16,12 @@ from pathlib import Path
 
 import msgspec
 
+from raftd import pem
 from raftd.config import lifetimes, x509
 
 _UNTIMELY = {9, 10}
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED."""
+_COPY = "copy it from the host where you ran `raftd certificates`"
 SERVICE_USER = "raftd"
 """The user that runs the package's nodes. Its group may use their sockets, but not their keys."""
 
@@ -44,7 +46,7 @@ class TlsFiles(msgspec.Struct, frozen=True):
 
 
 class Credentials(msgspec.Struct, frozen=True):
-    """The contents of the files.
+    """The contents of the files, in canonical PEM form.
 
     `file` contains the certificate. `untimely` says why it was not valid when it was read; a wrong
     clock may be the reason. `revoked` is the authority's list of revoked certificates, which stays
@@ -102,15 +104,15 @@ def load(files: TlsFiles, name: str) -> Credentials:
 
     Raises CredentialsError, but not for a certificate that has expired or is not valid yet.
     """
-    authority, certificate, key = map(read_pem, (files.ca_file, files.cert_file, files.key_file))
-    demand_private(files.key_file)
-    revoked = read_pem(files.crl_file) if files.crl_file.exists() else None
+    authority = read_authorities(files.ca_file)
+    certificate, key = read_pair(files.cert_file, files.key_file)
+    revoked = read_pem(files.crl_file, pem.REVOCATION_LIST) if files.crl_file.exists() else None
     own = Credentials(authority, certificate, key, files.cert_file, revoked=revoked, name=name)
     try:
         # An expired list stays in use, so the dates are tested without it.
         if revoked is not None:
-            _try_out(files, name, with_list=True)
-        _try_out(files, name, with_list=False)
+            _try_out(own, files.crl_file)
+        _try_out(own, None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code in _UNTIMELY:
             return msgspec.structs.replace(own, untimely=error.verify_message)
@@ -123,7 +125,7 @@ def load(files: TlsFiles, name: str) -> Credentials:
             f"{files.cert_file}: peers would reject it: its common name is {str(error)!r}, not"
             f" {name}"
         ) from error
-    except ssl.SSLError as error:
+    except OSError as error:  # includes ssl.SSLError
         raise CredentialsError(f"{files.cert_file}: cannot be used: {error}") from error
     except ValueError as error:  # such as "a..b"
         raise CredentialsError(
@@ -132,21 +134,55 @@ def load(files: TlsFiles, name: str) -> Credentials:
     return own
 
 
-def read_pem(
-    path: Path, remedy: str = "copy it from the host where you ran `raftd certificates`"
-) -> str:
+def read_pem(path: Path, *kinds: str, remedy: str = _COPY) -> str:
+    """Return the file's blocks of these kinds (see `pem.extract`). Raises CredentialsError."""
     try:
         if not stat.S_ISREG(path.stat().st_mode):  # opening a FIFO would block
             raise CredentialsError(f"{path}: is not a regular file; give the path of the PEM file")
-        return path.read_text(encoding="ascii")
+        return pem.extract(path.read_bytes(), *kinds)
     except PermissionError as error:
         raise CredentialsError(
             f"{path}: this node may not read it; run: chown {_user()} {path}"
         ) from error
     except OSError as error:
         raise CredentialsError(f"{path}: cannot be read ({error.strerror}); {remedy}") from error
-    except UnicodeDecodeError as error:
-        raise CredentialsError(f"{path}: is not a PEM file") from error
+    except pem.PemError as error:
+        raise CredentialsError(f"{path}: {error}; {remedy}") from error
+
+
+def read_authorities(path: Path, *optional: str, remedy: str = _COPY) -> str:
+    """Read a file of CA certificates, which may have blocks of the `optional` kinds as well.
+
+    Raises CredentialsError."""
+    text = read_pem(path, pem.CERTIFICATE, *optional, remedy=remedy)
+    try:
+        found = x509.blocks(text, pem.CERTIFICATE)
+        if not found:
+            raise CredentialsError(
+                f"{path}: its trust settings do not allow both TLS servers and clients; to use the"
+                " certificate anyway, remove them with `openssl x509 -in FILE -out NEW`"
+            )
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=b"".join(found))
+    except (ssl.SSLError, ValueError) as error:
+        raise CredentialsError(f"{path}: has a damaged certificate; {remedy}") from error
+    return text
+
+
+def read_pair(cert_file: Path, key_file: Path, remedy: str = _COPY) -> tuple[str, str]:
+    """Read a certificate chain and its key, and check that they match. Raises CredentialsError."""
+    certificate = read_pem(cert_file, pem.CERTIFICATE, remedy=remedy)
+    key = read_pem(key_file, pem.PRIVATE_KEY, remedy=remedy)
+    demand_private(key_file)
+    try:
+        x509.load_key(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate, key)
+    except ssl.SSLError as error:
+        raise CredentialsError(
+            f"{key_file}: is not the key of {cert_file}, has a password, or one of the two is"
+            f" damaged ({error.reason})"
+        ) from error
+    except OSError as error:
+        raise CredentialsError(f"{key_file}: cannot be loaded ({error.strerror})") from error
+    return certificate, key
 
 
 def demand_private(key: Path) -> None:
@@ -166,50 +202,39 @@ def _user() -> str:
         return str(os.geteuid())
 
 
-def context_of(protocol: int, files: TlsFiles) -> ssl.SSLContext:
+def context_of(protocol: int, own: Credentials) -> ssl.SSLContext:
+    """Return a context that shows the node's certificate and trusts its CA. Raises OSError."""
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
-    try:
-        context.load_verify_locations(files.ca_file)
-    except ssl.SSLError as error:
-        raise CredentialsError(f"{files.ca_file}: has no certificate in PEM format") from error
-    load_pair(context, files.cert_file, files.key_file)
+    context.load_verify_locations(cadata=b"".join(x509.blocks(own.authority, pem.CERTIFICATE)))
+    x509.load_key(context, own.certificate, own.key)
     return context
 
 
-def load_pair(context: ssl.SSLContext, cert_file: Path, key_file: Path) -> None:
-    try:
-        context.load_cert_chain(cert_file, key_file, password=lambda: "")
-    except ssl.SSLError as error:
-        raise CredentialsError(
-            f"{key_file}: is not the key of {cert_file}, has a password, or is not PEM"
-            f" ({error.reason})"
-        ) from error
-
-
-def _refuse_revoked(context: ssl.SSLContext, file: Path) -> None:
-    try:
+def refuse_revoked(context: ssl.SSLContext, revoked: str) -> None:
+    """Make `context` reject the certificates in this list. Raises OSError."""
+    with x509.as_file(revoked) as file:
         context.load_verify_locations(file)
-    except ssl.SSLError as error:
-        raise CredentialsError(
-            f"{file}: has no list of revoked certificates in PEM format"
-        ) from error
-    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF | x509.NO_CHECK_TIME
+    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
 
 
-def _try_out(files: TlsFiles, name: str, *, with_list: bool) -> None:
-    """Raises ssl.SSLError, _OtherName, CredentialsError if the node would not accept itself."""
+def _try_out(own: Credentials, crl_file: Path | None) -> None:
+    """Check that the node would accept itself. With `crl_file`, check revocation instead of dates.
+
+    Raises OSError, _OtherName, CredentialsError."""
     server, client = (
-        context_of(protocol, files)
-        for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
+        context_of(protocol, own) for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
     )
-    if with_list:
-        for context in (server, client):
-            _refuse_revoked(context, files.crl_file)
-    certificate = shake_hands(server, client, name).getpeercert()
+    for context in (server, client) if crl_file else ():
+        try:
+            refuse_revoked(context, own.revoked or "")
+        except ssl.SSLError as error:
+            raise CredentialsError(f"{crl_file}: has a damaged revocation list; {_COPY}") from error
+        context.verify_flags |= x509.NO_CHECK_TIME
+    certificate = shake_hands(server, client, own.name).getpeercert()
     assert certificate is not None
     common_names = x509.common_names(certificate)
-    if common_names != [name]:
+    if common_names != [own.name]:
         raise _OtherName(", ".join(common_names))
 
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import os
 import shutil
-import ssl
 import subprocess
 from pathlib import Path
 
+from raftd import pem
 from raftd.config.credentials import CredentialsError
 
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc")
@@ -28,10 +28,12 @@ def self_signed(name: str) -> tuple[bytes, str]:
         *("-subj", f"/CN={name}/OU={os.urandom(8).hex()}"),
         *("-addext", "basicConstraints=critical,CA:FALSE"),
     )
-    key, header, rest = both.partition("-----BEGIN CERTIFICATE-----")
-    if not key or not header:
-        raise CredentialsError("openssl did not print a key and a certificate")
-    return ssl.PEM_cert_to_DER_cert(header + rest), key
+    try:
+        (certificate,) = pem.blocks(both, pem.CERTIFICATE)
+        (key,) = pem.blocks(both, pem.PRIVATE_KEY)
+    except ValueError as error:
+        raise CredentialsError("openssl did not print a key and a certificate") from error
+    return certificate.der, key.text
 
 
 def run(*words: str, directory: Path | None = None) -> str:

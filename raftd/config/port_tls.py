@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Iterable
 from pathlib import Path
 
+from raftd import pem
 from raftd.config import credentials, lifetimes, revocation, x509
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.config.etcd import Etcd
@@ -21,10 +21,7 @@ def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
     if settings.is_encrypted and settings.ca_file:
         trusted = _read_authorities(settings.ca_file, peers_ca)
     if settings.is_encrypted and settings.cert_file and settings.key_file:
-        files = settings.cert_file, settings.key_file
-        certificate, key = (credentials.read_pem(path, _REMEDY) for path in files)
-        credentials.demand_private(settings.key_file)
-        credentials.load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), *files)
+        certificate, key = credentials.read_pair(settings.cert_file, settings.key_file, _REMEDY)
     return Credentials(trusted, certificate, key, settings.cert_file or Path(), revoked=trusted)
 
 
@@ -43,16 +40,12 @@ def warnings(
 
 
 def _read_authorities(file: Path, peers_ca: Path | None) -> str:
-    text = credentials.read_pem(file, _REMEDY)
+    text = credentials.read_authorities(file, pem.REVOCATION_LIST, remedy=_REMEDY)
     try:
-        found = x509.blocks(text, "CERTIFICATE")
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=b"".join(found))
         revocation.read(text)
-        is_shared = is_of_peers(found, peers_ca)
-    except (ssl.SSLError, ValueError, CredentialsError) as error:
-        raise CredentialsError(
-            f"{file}: has no certificate in PEM format, or is damaged"
-        ) from error
+        is_shared = is_of_peers(x509.blocks(text, pem.CERTIFICATE), peers_ca)
+    except (ValueError, CredentialsError) as error:
+        raise CredentialsError(f"{file}: has a damaged certificate or revocation list") from error
     if is_shared:
         raise CredentialsError(
             f"{file}: clients must not have the CA of the members ({peers_ca}), nor one in its"
@@ -65,10 +58,10 @@ def is_of_peers(certificates: Iterable[bytes], peers_ca: Path | None) -> bool:
     """Whether one has the key of a CA in `peers_ca`, was issued by it, or has issued it. Raises
     ValueError for a damaged certificate."""
     try:
-        text = credentials.read_pem(peers_ca) if peers_ca else ""
+        text = credentials.read_pem(peers_ca, pem.CERTIFICATE) if peers_ca else ""
     except CredentialsError:  # members that have their own keys by now do not need the file
         return False
-    peers = [x509.certificate(each) for each in x509.blocks(text, "CERTIFICATE")]
+    peers = [x509.certificate(each) for each in x509.blocks(text, pem.CERTIFICATE)]
     return any(
         own.key == other.key
         or own.subject != own.issuer == other.subject

@@ -9,12 +9,12 @@ list before it is sent.
 from __future__ import annotations
 
 import math
-import re
 import ssl
 
 import msgspec
 
-from raftd.config import x509
+from raftd import pem
+from raftd.config import credentials, x509
 from raftd.config.credentials import Credentials, CredentialsError, shake_hands
 
 MAX_BYTES = 32 << 10
@@ -22,7 +22,6 @@ MAX_BYTES = 32 << 10
 does each piece of a snapshot that is sent."""
 REVOKED = "certificate revoked"
 """OpenSSL's text."""
-_PEM = re.compile(r"\s*-----BEGIN X509 CRL-----([\w+/=\s]+)-----END X509 CRL-----\s*", re.ASCII)
 _ENDLESS = 253_402_300_799
 """The last second of the year 9999."""
 _NO_LIST = (
@@ -33,7 +32,7 @@ _NO_LIST = (
 def read(revoked: str) -> list[x509.RevocationList]:
     """All lists in a text in PEM form. Raises CredentialsError."""
     try:
-        return [x509.revocation_list(each) for each in x509.blocks(revoked, "X509 CRL")]
+        return [x509.revocation_list(each) for each in x509.blocks(revoked, pem.REVOCATION_LIST)]
     except ValueError as error:
         raise CredentialsError(_NO_LIST) from error
 
@@ -81,30 +80,27 @@ def cuts_off(name: str) -> str:
 
 
 def _refusing(protocol: int, own: Credentials, revoked: str) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
+    context = credentials.context_of(protocol, own)
     context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED
-    context.load_verify_locations(cadata=own.authority)
-    x509.load_key(context, own.certificate, own.key)
     try:
-        with x509.as_file(revoked) as file:
-            context.load_verify_locations(file)
+        credentials.refuse_revoked(context, revoked)
     except ssl.SSLError as error:
         raise CredentialsError(_NO_LIST) from error
-    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
     return context
 
 
 def _age(revoked: str) -> tuple[float, int]:
     """Larger for a newer list. If two were made in the same second, the later one is longer."""
     only = _only(revoked)
-    return only.start if only else -math.inf, len(revoked)
+    return (only.start, len(only.serials)) if only else (-math.inf, 0)
 
 
 def _only(revoked: str) -> x509.RevocationList | None:
-    """None unless the text is one list and nothing else."""
+    """None unless the text is one list and nothing else, which is all that 0.3.0 can compare."""
     try:
-        (only,) = read(revoked) if _PEM.fullmatch(revoked) else []
-    except (CredentialsError, ValueError):
+        (block,) = pem.blocks(revoked, pem.REVOCATION_LIST)
+        only = x509.revocation_list(block.der)
+    except ValueError:
         return None
-    return only
+    is_bare = revoked.isascii() and "".join(revoked.split()) == "".join(block.text.split())
+    return only if is_bare else None

@@ -5,10 +5,8 @@ Nothing here checks a signature. Each reader raises ValueError for bytes of anot
 
 from __future__ import annotations
 
-import binascii
 import math
 import os
-import re
 import ssl
 import stringprep
 import unicodedata
@@ -19,11 +17,17 @@ from typing import Any
 
 import msgspec
 
+from raftd import pem
+
 _INTEGER, _UTC_TIME, _GENERALIZED_TIME, _SEQUENCE, _VERSION = 0x02, 0x17, 0x18, 0x30, 0xA0
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 _COMMON_NAME = b"\x55\x04\x03"
 _MAX_TITLE = 64
+_REJECTED_USES = 0xA0
+_TLS_USES = {bytes.fromhex("2b06010505070301"), bytes.fromhex("2b06010505070302")}
+_ANY_USE = bytes.fromhex("551d2500")
+"""The object identifiers serverAuth, clientAuth and anyExtendedKeyUsage (section 4.2.1.12)."""
 _ENCODINGS = {
     0x0C: "utf-8",
     **dict.fromkeys((0x12, 0x13, 0x14, 0x16, 0x1A), "latin-1"),
@@ -59,10 +63,32 @@ class RevocationList(msgspec.Struct, frozen=True):
         return issued.issuer == self.issuer and issued.serial in self.serials
 
 
-def blocks(pem: str, label: str) -> list[bytes]:
-    """The DER form of each block with this label."""
-    found = re.findall(rf"-----BEGIN {label}-----([\w+/=\s]+)-----END {label}-----", pem, re.ASCII)
-    return [binascii.a2b_base64(each) for each in found]
+def blocks(text: str, kind: str) -> list[bytes]:
+    """Return the DER form of each certificate or revocation list in a PEM text.
+
+    raftd cannot apply the trust settings of a TRUSTED CERTIFICATE, so it omits such a certificate
+    unless the settings allow both ends of a TLS connection."""
+    found = []
+    for block in pem.blocks(text, kind):
+        if block.label != pem.TRUSTED_CERTIFICATE:
+            found.append(block.der)
+            continue
+        settings = block.der[_span(block.der, 0)[1] :]
+        if _allows_tls(settings):
+            found.append(block.der.removesuffix(settings))
+    return found
+
+
+def _allows_tls(settings: bytes) -> bool:
+    """Check OpenSSL's X509_CERT_AUX: optional lists of trusted and of rejected uses."""
+    uses = {
+        tag: {use for _, use in _elements(value)}
+        for _, fields in _elements(settings)
+        for tag, value in _elements(fields)
+        if tag in {_SEQUENCE, _REJECTED_USES}
+    }
+    trusted, rejected = uses.get(_SEQUENCE, _TLS_USES), uses.get(_REJECTED_USES, set())
+    return (_ANY_USE in trusted or trusted >= _TLS_USES) and not rejected & {_ANY_USE, *_TLS_USES}
 
 
 def certificate(der: bytes) -> Certificate:
@@ -176,15 +202,21 @@ def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
     """The tag and contents of each element (X.690, section 8.1)."""
     at = 0
     while at < len(der):
-        tag, size = der[at : at + 2]
-        at += 2
-        if size > 0x80:
-            digits = size - 0x80
-            size = int.from_bytes(der[at : at + digits])
-            at += digits
-        elif size == 0x80:
-            raise ValueError("an element has no length")
-        if at + size > len(der):
-            raise ValueError("an element is cut off")
-        yield tag, der[at : at + size]
-        at += size
+        start, end = _span(der, at)
+        yield der[at], der[start:end]
+        at = end
+
+
+def _span(der: bytes, at: int) -> tuple[int, int]:
+    """Return where the contents of the element at offset `at` start and end."""
+    _, size = der[at : at + 2]
+    at += 2
+    if size > 0x80:
+        digits = size - 0x80
+        size = int.from_bytes(der[at : at + digits])
+        at += digits
+    elif size == 0x80:
+        raise ValueError("an element has no length")
+    if at + size > len(der):
+        raise ValueError("an element is cut off")
+    return at, at + size

@@ -6,7 +6,9 @@ import ssl
 import time
 from pathlib import Path
 
+from raftd import pem
 from raftd.config import openssl, say
+from raftd.config.credentials import CredentialsError
 
 _SUBJECT = "/CN=ca"
 """Later authorities have a random part in their name. If their database is missing, it is lost."""
@@ -17,7 +19,7 @@ def adopt(place: Path) -> None:
     has = {name for name in ("ca.pem", "ca.key", "ca.issued", "crl.pem") if (place / name).exists()}
     if has != {"ca.pem", "ca.key"} or _fields(place / "ca.pem")["subject"] != _SUBJECT:
         return
-    files = (each for each in sorted(place.glob("*.pem")) if b"CERTIFICATE-" in each.read_bytes())
+    files = filter(_has_certificate, sorted(place.glob("*.pem")))
     lines = {
         each["serial"]: _line(each) for each in map(_fields, files) if each["issuer"] == _SUBJECT
     }
@@ -28,6 +30,13 @@ def adopt(place: Path) -> None:
         f"{place}/ca.issued was made from the certificates beside it; --revoke does not know those"
         " that were replaced or deleted before now"
     )
+
+
+def _has_certificate(file: Path) -> bool:
+    try:
+        return bool(pem.blocks(file.read_bytes().decode(errors="replace"), pem.CERTIFICATE))
+    except pem.PemError as error:
+        raise CredentialsError(f"{file}: {error}; repair the file or move it away") from error
 
 
 def _fields(file: Path) -> dict[str, str]:

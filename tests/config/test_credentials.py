@@ -144,7 +144,8 @@ def test_a_missing_or_wrong_file_is_named(place: Path, which: str) -> None:
     (place / which).write_text("no PEM\n")
     assert str(place) in refusal(given)
     (place / which).write_bytes(b"\xff\xfe")
-    assert refusal(given) == f"{place}/{which}: is not a PEM file"
+    assert refusal(given).startswith(f"{place}/{which}: has no ")
+    assert "in PEM format (it is in UTF-16; save it as UTF-8)" in refusal(given)
     (place / which).unlink()
     os.mkfifo(place / which)
     assert refusal(given).startswith(f"{place}/{which}: is not a regular file")
@@ -159,6 +160,6 @@ def test_revoked_certificates_are_refused(place: Path) -> None:
     assert load(files(place, "node1"), "node1").revoked == (place / "crl.pem").read_text()
     assert "peers would reject it: certificate revoked" in refusal(files(place, "node2"), "node2")
     (place / "crl.pem").write_text("no PEM\n")
-    assert refusal(files(place, "node1")) == (
+    assert refusal(files(place, "node1")).startswith(
         f"{place}/crl.pem: has no list of revoked certificates in PEM format"
     )

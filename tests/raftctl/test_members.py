@@ -132,20 +132,24 @@ def test_a_forced_change_is_reported_as_done(daemon: FakeDaemon, raftctl: Raftct
 
 def test_revoke_sends_the_list(daemon: FakeDaemon, raftctl: Raftctl, tmp_path: Path) -> None:
     file = tmp_path / "crl.pem"
-    file.write_bytes(b"a list\xff")
+    bare = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"
+    file.write_bytes(b"# f\xfcr node3\r\n" + bare.replace("\n", "\r\n").encode())
     daemon.answers["RevokeCertificates"] = {"index": 17}
     result = raftctl("members", "revoke", str(file))
     assert (result.code, result.text) == (
         0,
         f"all nodes reject the revoked certificates in {file}\n",
     )
-    assert daemon.asked("RevokeCertificates") == [{"revoked": "a list\ufffd", "timeout_ms": 4500}]
+    assert daemon.asked("RevokeCertificates") == [{"revoked": bare, "timeout_ms": 4500}]
     printed = raftctl("members", "revoke", str(file), "-o", "json")
     assert json.loads(printed.out) == {"index": 17}
     reason = {"reason": "the list expires"}
     daemon.answers["RevokeCertificates"] = Error("io.raftd.Node.Refused", reason)
     result = raftctl("members", "revoke", str(file))
     assert (result.code, result.err) == (6, "raftctl: refused: the list expires\n")
+    file.write_text(bare[:30])
+    result = raftctl("members", "revoke", str(file))
+    assert (result.code, "at line 1 (its END line is missing)" in result.err) == (6, True)
     missing = raftctl("members", "revoke", f"{file}.none")
     assert missing.err == f"raftctl: cannot read {file}.none: No such file or directory\n"
 

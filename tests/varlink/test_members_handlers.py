@@ -209,3 +209,10 @@ async def test_other_users_may_change_nothing(
     assert name == PERMISSION_DENIED
     assert not node.changes
     assert not node.drains
+
+
+async def test_a_revocation_list_is_stored_in_canonical_form(socket: Socket, node: FakeNode):
+    bare = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"
+    given = "\ufeff# für node3\r\n" + bare.replace("\n", "\r\n")
+    await socket.call("Node.RevokeCertificates", ROOT, revoked=given)
+    assert node.changes == [(RevokeCertificates(bare), False, False)]

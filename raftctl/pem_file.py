@@ -1,0 +1,18 @@
+"""`read`: the certificates or revocation lists in a file that is given on the command line."""
+
+from __future__ import annotations
+
+from raftctl import encoding
+from raftctl.exit_codes import ExitCode
+from raftctl.failure import Failure
+from raftd import pem
+
+
+def read(file: str, kind: str, remedy: str, code: ExitCode = ExitCode.USAGE) -> str:
+    """Return the blocks of this kind in canonical form, which daemons of all releases accept.
+
+    Nothing else is returned, so a private key in the same file is not sent. Raises Failure."""
+    try:
+        return pem.extract(encoding.value(None, file, base64=False), kind)
+    except pem.PemError as error:
+        raise Failure(f"{file} {error}: {remedy}", code) from None
