@@ -69,7 +69,7 @@ def _take(session: Session, wait_s: float) -> tuple[dict[str, Any], str | None]:
             raise
     else:
         return answer["snapshot"], answer["stale_reason"]
-    # A daemon before 0.4.0 does not catch up by itself, but a linearizable read has that effect.
+    # A daemon before 0.4.0 does not catch up in Take, but a linearizable read has that effect.
     stale_reason = None
     try:
         session.call(f"{KV}.Range", {"limit": 1, **wait})
