@@ -98,10 +98,11 @@ class Network:
     def _nft(self, name: str, rule: str) -> None:
         _must(*self.wrapper(name), "nft", rule)
 
-    def cut(self, source: str, target: str) -> None:
-        """Drop what `source` sends to `target`, but not what it gets from there."""
-        address = self.addresses[source]
-        self._nft(target, f"add rule inet cuts input ip saddr {address} drop")
+    def cut(self, source: str, target: str, above_bytes: int = 0) -> None:
+        """Drop the packets above this size that `source` sends to `target`, but not those that it
+        gets from there."""
+        packets = f"ip saddr {self.addresses[source]} ip length > {above_bytes}"
+        self._nft(target, f"add rule inet cuts input {packets} drop")
 
     def lose(self, name: str, percent: int) -> None:
         """Drop this share of the packets to `name`."""
