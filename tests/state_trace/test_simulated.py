@@ -10,6 +10,7 @@ from itertools import takewhile
 import msgspec
 import pytest
 
+from raftd.raft.raft import Raft
 from tests.simulation.plan import plan
 from tests.simulation.state_trace import StateTrace
 from tests.simulation.world import World
@@ -58,8 +59,18 @@ def test_the_specification_allows_the_whole_trace() -> None:
 
 
 @pytest.mark.long
-def test_a_trace_does_not_change_the_run() -> None:
-    assert World(plan(3)).run().digest == World(plan(3), state_trace=StateTrace()).run().digest
+@pytest.mark.parametrize("seed", [1, 3, 4])
+def test_a_trace_changes_nothing_but_promises(seed, monkeypatch) -> None:
+    """A traced node gives no promises, because the specification has none."""
+    traced_run = World(plan(seed), state_trace=StateTrace()).run()
+    use_shortcuts = Raft.use_shortcuts
+
+    def without_promises(raft):
+        use_shortcuts(raft)
+        raft.state.gives_promises = False
+
+    monkeypatch.setattr(Raft, "use_shortcuts", without_promises)
+    assert World(plan(seed)).run().digest == traced_run.digest
 
 
 CHANGES = {
