@@ -72,7 +72,7 @@ def refusal_counts_as_vote(patches: Patches) -> None:
     original = patches.set(request_vote, "handle_response", handle)
 
 
-@mutation("votes of an earlier term count", "late votes")
+@mutation("votes of an earlier term count", story=stories.vote_arrives_in_the_next_term)
 def vote_of_an_older_term_counts(patches: Patches) -> None:
     def handle(state: State, now: float, sender: str, response: RequestVoteResponse) -> None:
         if (

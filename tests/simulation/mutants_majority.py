@@ -77,7 +77,7 @@ def stuck_leader_stays(patches):
     _never_leaves_for(patches, "stuck")
 
 
-@mutation("a successor need not be able to call", story=stories.preferred_node_makes_no_calls)
+@mutation("a successor need not be able to call", story=stories.preferred_old_node_makes_no_calls)
 def mute_successor(patches):
     patches.set(Leadership, "_callers", lambda self: set(self._state.peers))
 

@@ -14,7 +14,12 @@ import msgspec
 import trio
 
 from raftd.errors import CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
-from raftd.raft.messages import TimeoutNowRequest
+from raftd.raft.messages import (
+    AppendEntriesRequest,
+    RequestVoteRequest,
+    RequestVoteResponse,
+    TimeoutNowRequest,
+)
 from raftd.raft.state import Settings
 from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Put, decode_result, encode
@@ -58,6 +63,26 @@ async def longer_log_of_an_older_term(stage):
     await _write(new, _ONCE)
     stage.cut_off(new)
     await trio.sleep(10)
+
+
+@story
+async def vote_arrives_in_the_next_term(stage):
+    """A candidate gets each vote so late that it may be campaigning again. Its requests in that
+    next term are lost."""
+    old = await stage.leader()
+    term = old.state.current_term
+
+    def detour(message):
+        match message:
+            case RequestVoteResponse(pre_vote=False):
+                return 1.9
+            case RequestVoteRequest(pre_vote=False) if (message.term - term) % 2 == 0:
+                return math.inf
+        return math.inf if isinstance(message, AppendEntriesRequest) else 0.0
+
+    stage.world.network.detour = detour
+    await trio.sleep(30)
+    stage.heal()
 
 
 # ---- leases

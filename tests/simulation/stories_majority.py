@@ -12,6 +12,7 @@ from raftd.raft.state import Role
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from tests.simulation.clones import boot_clone
+from tests.simulation.degraded import as_release_0_3
 from tests.simulation.majority import DAYS_40, SERVES, Majority
 from tests.simulation.stage import PLAN, PLANS, TIMEOUT
 from tests.simulation.violation import Violation
@@ -157,6 +158,18 @@ async def leader_cannot_apply(stage):
 async def preferred_node_makes_no_calls(stage):
     """It answers the leader, but could not ask anybody for a vote."""
     leader, mute, _ = await _nodes(stage)
+    await _prefer_mute_node(stage, leader, mute)
+
+
+@story
+async def preferred_old_node_makes_no_calls(stage):
+    """A node of 0.3.0 sends no probes whose failure would reveal this."""
+    leader, mute, _ = await _nodes(stage)
+    as_release_0_3(mute)
+    await _prefer_mute_node(stage, leader, mute)
+
+
+async def _prefer_mute_node(stage, leader, mute):
     term = leader.state.current_term
     Majority(stage.world).strike(mute.host, "makes no calls")
     await trio.sleep(10)
