@@ -17,6 +17,7 @@ from raftd.node.backoff import Backoff
 from raftd.node.health import Health
 from raftd.node.lag import Lag
 from raftd.node.peers import exchange
+from raftd.node.peers.peers import Peers
 from raftd.node.requests import forwarding
 from raftd.scheduler.promise import Promise
 from raftd.wire.client_messages import ReportResponse
@@ -63,6 +64,23 @@ def hung_leader_stays(patches):
     patches.set(Degradation, "_leave_hung_disk", stay)
 
 
+@mutation("a silent voter counts as hung", story=stories.follower_restarts_beside_a_hung_leader)
+def hung_leader_needs_all_reports(patches):
+    async def hung_voters(self):
+        reports = await degradation.poll(self._peers, self._voters, 0.5)
+        return await original(self) | {*self._voters} - {*reports}
+
+    original = patches.set(Degradation, "_hung_voters", hung_voters)
+
+
+@mutation("a call waits for the caller's disk", story=stories.call_waits_for_a_hung_disk)
+def call_outlasts_its_timeout(patches):
+    def check_in_time(self, peer, envelope, deadline):
+        return original(self, peer, envelope, deadline + 1000)
+
+    original = patches.set(Peers, "_check_in_time", check_in_time)
+
+
 @mutation("lost terms are no failure", story=stories.leader_keeps_losing_its_quorum)
 def lost_terms_do_not_count(patches):
     patches.set(Backoff, "lost_leadership", lambda self: None)
@@ -91,7 +109,7 @@ def back_off_outlasts_a_transfer(patches):
     patches.set(Backoff, "end", lambda self: None)
 
 
-@mutation("priority hands leadership to a slow node", story=stories.leader_with_a_slow_disk)
+@mutation("priority hands leadership to a slow node", story=stories.preferred_node_is_slow)
 def priority_ignores_speed(patches):
     async def everybody(self, voters):
         return set(voters)

@@ -9,6 +9,7 @@ from functools import partial
 import msgspec
 import trio
 
+from raftd.node.admin.poll import poll
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from raftd.wire.client_messages import ForwardRequest
@@ -110,6 +111,31 @@ async def leader_with_a_hung_disk(stage):
 
 
 @story
+async def follower_restarts_beside_a_hung_leader(stage):
+    """The leader accepts no message from the follower until it has saved the new incarnation."""
+    leader, other, third = await settled_nodes(stage)
+    _degrade(stage, leader, "hung disk")
+    other = await stage.restart(other)
+    await _put(third, timeout=0.5)
+    await _within(stage, 4, lambda: other.leads or third.leads, "no healthy node leads")
+    degradations.repair(stage.world)
+
+
+@story
+async def call_waits_for_a_hung_disk(stage):
+    """The response is the first from a new incarnation, which the caller has to save."""
+    leader, other, _ = await settled_nodes(stage)
+    _degrade(stage, other, "hung disk")
+    await stage.restart(leader)
+    await trio.sleep(1)
+    with trio.move_on_after(5) as waited:
+        await other.order(poll, other.node.peers, [leader.name], 1.0)
+    degradations.repair(stage.world)
+    if waited.cancelled_caught:
+        raise Violation("a call ends by its timeout", f"{other.name} waits for its disk")
+
+
+@story
 async def leader_with_heavy_packet_loss(stage):
     await _replaced(stage, "heavy packet loss")
 
@@ -207,6 +233,18 @@ async def transfer_ends_a_back_off(stage):
     await trio.sleep(5)
     if not leader.leads:
         raise Violation(STABLE, "the administrator's transfer was undone")
+
+
+@story
+async def preferred_node_is_slow(stage):
+    """It is up to date, and reports its status in time."""
+    leader, slow, _ = await settled_nodes(stage)
+    term = leader.state.current_term
+    _degrade(stage, slow, "slow uplink", share=0.4)
+    slow.node.core.health.priority = 2
+    await trio.sleep(45)
+    if leader.state.current_term != term:
+        raise Violation(STABLE, f"its priority has made {slow.name} the leader")
 
 
 @story

@@ -78,7 +78,8 @@ class Degradation:
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_terms)
-            await self._watch()
+            nursery.start_soon(self._watch_disk)
+            nursery.start_soon(self._watch_speed)
 
     async def _follow_terms(self) -> None:
         """Count the terms that this node loses, and let its back-off expire."""
@@ -93,16 +94,24 @@ class Degradation:
                 self._suspicions, self._slow_since = {}, math.inf
             self._health.update()
 
-    async def _watch(self) -> None:
+    async def _watch_disk(self) -> None:
+        """This is a separate task, because a comparison can take several election timeouts."""
         while True:
-            while self._state.role is not LEADER:
-                await self._core.roles_changed.park()
-            interval = self._core.settings.raft.election_timeout[0] / 4
-            await self._core.scheduler.until(trio.current_time() + interval)
+            await self._next_check()
             if self._may_step_down and self._health.is_stalled:
                 await self._leave_hung_disk()
+
+    async def _watch_speed(self) -> None:
+        while True:
+            await self._next_check()
             if self._may_step_down and self._is_comparison_due():
                 await self._compare()
+
+    async def _next_check(self) -> None:
+        while self._state.role is not LEADER:
+            await self._core.roles_changed.park()
+        interval = self._core.settings.raft.election_timeout[0] / 4
+        await self._core.scheduler.until(trio.current_time() + interval)
 
     @property
     def _may_step_down(self) -> bool:
@@ -113,20 +122,22 @@ class Degradation:
         return [name for name in self._state.peers if self._state.configuration.is_voter(name)]
 
     async def _leave_hung_disk(self) -> None:
-        """Resign if a majority has quickly saved what this node's disk has not. Otherwise nobody
-        could be elected, and this leader can at least serve reads and keep leases alive."""
-        state, health = self._state, self._health
-        answering = [name for name in self._voters if state.progress[name].answers]
-        reports = await poll(self._peers, answering, self._timeout / 4)
-        quick = {
+        """Resign, unless so many other disks hang that nobody could be elected. In that case this
+        leader can at least serve reads and keep leases alive."""
+        able = set(self._voters) - await self._hung_voters()
+        members = self._state.configuration
+        if self._health.is_stalled and quorum.has_majority(members, able.__contains__):
+            self._core.raft.set_may_lead(False)
+
+    async def _hung_voters(self) -> set[str]:
+        """Return the voters that report a disk that is no better than this node's. Silence proves
+        nothing: this node cannot accept a restarted member until it has saved its identity."""
+        reports = await poll(self._peers, self._voters, self._timeout / 4)
+        return {
             name
             for name, report in reports.items()
-            if report.problem is None
-            and report.last_index > state.persisted_index
-            and FACTOR * report.last_save_ms / 1000 < health.last_save_s
+            if report.problem or FACTOR * report.last_save_ms / 1000 >= self._health.last_save_s
         }
-        if health.is_stalled and quorum.has_majority(state.configuration, quick.__contains__):
-            self._core.raft.set_may_lead(False)
 
     def _is_comparison_due(self) -> bool:
         """While comparisons find no better voter, the pause between them doubles."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import msgspec
 import trio
@@ -131,6 +132,7 @@ class Peers:
                 self._call_later, peer, message, timeout, bulk, failures=(Unreachable, PeerRefused)
             )
         answer: Promise[AnyMessage] = Promise()
+        deadline = trio.current_time() + timeout
 
         def arrived(carried: Promise[bytes]) -> None:
             try:
@@ -148,11 +150,7 @@ class Peers:
                     self.refused_by.pop(peer, None)
                     answer.set(envelope.message)
                 else:
-                    failures = (Unreachable, PeerRefused)
-                    checked = self._scheduler.in_task(
-                        self._check_answer, peer, envelope, failures=failures
-                    )
-                    checked.when_done(answer.follow)
+                    self._check_in_time(peer, envelope, deadline).when_done(answer.follow)
 
         request = self.versions.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk).when_done(arrived)
@@ -193,6 +191,19 @@ class Peers:
             return False
         self._accepted(envelope.sender)
         return not isinstance(envelope.message, RefusedResponse)
+
+    def _check_in_time(self, peer: str, envelope: Envelope, deadline: float) -> Promise[AnyMessage]:
+        """The check may have to write, and the caller must not wait for a disk that hangs."""
+        late = Unreachable(f"the identity of {peer} could not be saved in time")
+
+        async def check() -> AnyMessage:
+            with trio.move_on_at(deadline):
+                return await self._check_answer(peer, envelope)
+            raise late
+
+        checked = self._scheduler.in_task(check, failures=(Unreachable, PeerRefused))
+        self._scheduler.at(deadline, partial(checked.fail, late))  # a write cannot be cancelled
+        return checked
 
     async def _check_answer(self, peer: str, envelope: Envelope) -> AnyMessage:
         """Handle an answer from a new sender, or a refusal. Raises Unreachable, PeerRefused."""
