@@ -2,14 +2,17 @@
 
 A token is random. The store has only its SHA-256, in the key raftd/etcd/tokens/SHA256, whose value
 is a `Login` in JSON. As in etcd, a token lasts while it is used: some libraries log in only once.
+
+Times come from the majority's clock (raftd.node.clock). If that only gives bounds, a lifetime starts
+at the latest possible time and is checked against the earliest, so a wrong clock never shortens it.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-import secrets
 from contextlib import suppress
+from random import Random, SystemRandom
 
 import msgspec
 import trio
@@ -19,6 +22,7 @@ from raftd.api.client_list import CLIENTS, Client, clients_in, is_name
 from raftd.api.publishing import RETRY_INTERVAL, TIMEOUT
 from raftd.api.store import Store
 from raftd.errors import CallFailed, Code, Refused
+from raftd.node.admin import clocks
 from raftd.node.node import Node
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Txn
@@ -27,6 +31,8 @@ from raftd.workloads import keys
 TOKENS = keys.TOKENS.encode()
 LIFETIME = 600
 """Seconds. A use in the second half renews the token, so it survives etcd's five idle minutes."""
+_LONGEST = LIFETIME + 60
+"""A token with more seconds left than this got its expiry from a wrong clock."""
 _FORM = re.compile(rb"raftd\.[0-9a-f]{64}")
 _REMEMBERED = 4096
 _SWEPT_AT_ONCE = 200
@@ -50,8 +56,10 @@ def is_token(text: bytes) -> bool:
 class Logins:
     """Its coroutines raise CallFailed."""
 
-    def __init__(self, node: Node, store: Store) -> None:
+    def __init__(self, node: Node, store: Store, dice: Random | None = None) -> None:
         self._node = node
+        self._clock = node.core.clock
+        self._dice = dice or SystemRandom()
         self._store = store
         self._remembered: dict[bytes, Login] = {}
         """By token, the oldest first. Another node may have renewed one since."""
@@ -71,8 +79,9 @@ class Logins:
                 await self._node.core.progressed.park()
         if reason := features.refusal(features.RELEASE_0_3, self._node.feature_level):
             raise Refused(reason, code=Code.NOT_UPGRADED)
-        token = f"raftd.{secrets.token_hex(32)}".encode()
-        login = Login(name, client.stamp, self._now + LIFETIME)
+        await self._refresh_clock()
+        token = f"raftd.{self._dice.randbytes(32).hex()}".encode()
+        login = self._starting_now(name, client.stamp)
         value = msgspec.json.encode(login)
         await self._store.put(_key_of(token), value, caller=_PORT, timeout=timeout)
         self._remember(token, login)
@@ -81,12 +90,18 @@ class Logins:
     def remembered(self, token: bytes) -> Login | None:
         """None if it has expired, or this node has to `find` it first."""
         login = self._remembered.get(token)
-        return login if login is not None and self._now < login.expires else None
+        if login is None or self._clock.has_jumped or self._has_expired(login):
+            return None
+        return login
 
     async def find(self, token: bytes, *, stale: bool, timeout: float) -> Login | None:
         """None if there is no such token, or it has expired."""
         item = await self._store.get(_key_of(token), stale=stale, caller=_PORT, timeout=timeout)
-        login = self._unexpired(item.value) if item else None
+        if item is None:
+            return None
+        with trio.move_on_after(timeout / 2):
+            await self._refresh_clock()
+        login = self._unexpired(item.value)
         if login is not None:
             self._remember(token, login)
         return login
@@ -94,12 +109,13 @@ class Logins:
     def use(self, token: bytes, login: Login) -> None:
         """Renew a valid token if that is due. Nobody waits for it."""
         newest = self._remembered.get(token, login)
-        if newest.expires - self._now < LIFETIME / 2 and token not in self._renewing:
+        if self._seconds_left(newest) < LIFETIME / 2 and token not in self._renewing:
             self._renewing.add(token)
             self._node.core.scheduler.in_task(self._renew, token, login)
 
     async def _renew(self, token: bytes, login: Login) -> None:
-        key, renewed = _key_of(token), Login(login.client, login.stamp, self._now + LIFETIME)
+        await self._refresh_clock()
+        key, renewed = _key_of(token), self._starting_now(login.client, login.stamp)
         txn = Txn((Compare(key, "version", ">", 0),), (Put(key, msgspec.json.encode(renewed)),))
         try:
             if (await self._store.txn(txn, caller=_PORT, timeout=TIMEOUT)).failed:
@@ -112,29 +128,59 @@ class Logins:
             self._renewing.remove(token)
 
     async def sweep(self) -> None:
-        """Delete the keys of expired tokens, unless they are renewed meanwhile."""
+        """Delete expired tokens, and shorten those that a wrong clock has given too much time.
+
+        A token that is renewed meanwhile is left alone. Without a majority's time, all are.
+        """
         after, more = None, self._node.feature_level >= features.RELEASE_0_3
         while more:
             page = await self._store.range(
                 TOKENS, limit=_SWEPT_AT_ONCE, after=after, stale=True, caller=_PORT, timeout=TIMEOUT
             )
-            deletions = tuple(
-                Txn((Compare(item.key, "modified", "=", item.modified),), (Delete(item.key),))
+            if page.items or self._remembered:
+                await self._refresh_clock()
+            if not self._clock.is_current:
+                return
+            changes = tuple(
+                Txn((Compare(item.key, "modified", "=", item.modified),), (change,))
                 for item in page.items
-                if self._unexpired(item.value) is None
+                if (change := self._correction(item.key, item.value)) is not None
             )
-            if deletions:
-                await self._store.txn(Txn((), deletions), caller=_PORT, timeout=TIMEOUT)
+            if changes:
+                await self._store.txn(Txn((), changes), caller=_PORT, timeout=TIMEOUT)
             after, more = page.items[-1].key if page.items else None, page.more
+        self._remembered = {
+            token: login
+            for token, login in self._remembered.items()
+            if self._seconds_left(login) <= _LONGEST
+        }
 
-    @property
-    def _now(self) -> int:
-        return int(self._node.core.wall_clock())
+    def _correction(self, key: bytes, value: bytes) -> Delete | Put | None:
+        """Return what `sweep` has to do with a stored token, or None."""
+        login = self._unexpired(value)
+        if login is None:
+            return Delete(key)
+        if self._seconds_left(login) > _LONGEST:
+            return Put(key, msgspec.json.encode(self._starting_now(login.client, login.stamp)))
+        return None
+
+    async def _refresh_clock(self) -> None:
+        await clocks.refresh(self._node.core, self._node.peers)
+
+    def _starting_now(self, client: str, stamp: str) -> Login:
+        return Login(client, stamp, int(self._clock.bounds().latest) + LIFETIME)
+
+    def _seconds_left(self, login: Login) -> int:
+        """Return the time that the token has left at least."""
+        return login.expires - int(self._clock.bounds().latest)
+
+    def _has_expired(self, login: Login) -> bool:
+        return login.expires <= self._clock.bounds().earliest
 
     def _unexpired(self, value: bytes) -> Login | None:
         with suppress(ValueError, RecursionError):
             login = msgspec.json.decode(value, type=Login)
-            if self._now < login.expires:
+            if not self._has_expired(login):
                 return login
         return None
 

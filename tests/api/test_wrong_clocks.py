@@ -5,7 +5,7 @@ import random
 import pytest
 import trio
 
-from raftd.node.admin.poll import agreed_time_ms
+from raftd.node.admin.clocks import agreed_time_ms
 from tests.api.test_findings import found
 from tests.node.cluster import NOON, running
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from raftd.api import waiters
+import math
+
+import msgspec
+
+from raftd.api import logins, waiters
 from raftd.node.admin.leadership import Leadership
 from raftd.node.clock import Clock
 from raftd.node.lag import Lag
@@ -11,6 +15,8 @@ from raftd.node.peers.peers import Peers
 from raftd.node.requests import lease_times
 from raftd.raft import request_vote
 from raftd.raft.state import State
+from raftd.state_machine.kv.commands import Delete
+from raftd.workloads.clocks import Bounds
 from tests.simulation import stories_majority as stories
 from tests.simulation.mutations import mutation
 
@@ -131,6 +137,51 @@ def trims_by_one_clock(patches):
 @mutation("entries have the leader's own time", story=stories.leader_in_the_past)
 def stamps_by_one_clock(patches):
     patches.set(Clock, "now", lambda self: self._own())
+
+
+@mutation("logins use the node's own clock", story=stories.logins_and_a_leader_in_the_past)
+def logins_by_one_clock(patches):
+    patches.set(Clock, "bounds", lambda self: Bounds(self._own(), self._own()))
+
+
+@mutation("a follower never compares clocks", story=stories.logins_and_a_follower_in_the_past)
+def followers_do_not_compare(patches):
+    async def refresh_clock(self):
+        pass
+
+    patches.set(logins.Logins, "_refresh_clock", refresh_clock)
+
+
+@mutation("a node sweeps by its own clock", story=stories.logins_and_a_follower_in_the_future)
+def sweeps_by_one_clock(patches):
+    def correction(self, key, value):
+        expires = msgspec.json.decode(value, type=logins.Login).expires
+        return Delete(key) if expires <= self._clock._own() else None
+
+    patches.set(logins.Logins, "_correction", correction)
+
+
+@mutation("a jump of all clocks is not noticed", story=stories.logins_and_a_leader_in_the_future)
+def jumps_go_unnoticed(patches):
+    patches.set(Clock, "has_jumped", False)
+
+
+@mutation("a token expires by the later clock", story=stories.logins_with_two_clocks_one_ahead)
+def expires_by_the_later_clock(patches):
+    patches.set(logins.Logins, "_has_expired", lambda self, login: self._seconds_left(login) <= 0)
+
+
+@mutation("a token begins by the earlier clock", story=stories.logins_with_two_clocks_one_behind)
+def begins_by_the_earlier_clock(patches):
+    def starting_now(self, client, stamp):
+        return logins.Login(client, stamp, int(self._clock.bounds().earliest) + logins.LIFETIME)
+
+    patches.set(logins.Logins, "_starting_now", starting_now)
+
+
+@mutation("a token keeps a wrong expiry", story=stories.logins_with_two_clocks_one_ahead)
+def wrong_expiry_stays(patches):
+    patches.set(logins, "_LONGEST", math.inf)
 
 
 # ---- clones

@@ -8,11 +8,13 @@ import msgspec
 import trio
 
 from raftd.errors import Busy
+from raftd.node import clock
 from raftd.raft.state import Role
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from tests.simulation.clones import boot_clone
 from tests.simulation.degraded import as_release_0_3
+from tests.simulation.logins import Tokens
 from tests.simulation.majority import DAYS_40, SERVES, Majority
 from tests.simulation.stage import PLAN, PLANS, TIMEOUT
 from tests.simulation.violation import Violation
@@ -259,6 +261,7 @@ async def _wrong_date(stage, offset, *, is_alone):
     await stage.hand_over(wrong)
     await trio.sleep(2)
     await _put(wrong)
+    await Tokens(stage.world).check([wrong.host, right.host])
     await trio.sleep(3)
     await stage.hand_over(right)
     await trio.sleep(3)
@@ -275,6 +278,81 @@ async def leader_in_the_future(stage):
 @story
 async def leader_in_the_past(stage):
     await _wrong_date(stage, -DAYS_40, is_alone=False)
+
+
+async def _logins_beside(stage, wrong, offset):
+    """Each node issues, uses, renews and sweeps tokens, for two lifetimes."""
+    tokens, nodes = Tokens(stage.world), await stage.nodes()
+    wrong.host.wall_offset += offset
+    renewed_at = {process: await tokens.issue(process) for process in nodes}
+    idle = [await tokens.issue(process) for process in nodes]
+    seen_once = [await tokens.issue(process) for process in nodes]
+    for step in range(6):
+        for process, token in renewed_at.items():
+            await tokens.demand_valid(process, token, *(seen_once if step == 0 else ()))
+            if step == 3:
+                await tokens.demand_expired(process, *seen_once)
+        for process in nodes:
+            await tokens.sweep(process)
+        await tokens.pass_time()
+    for process in nodes:
+        await tokens.demand_valid(process, *renewed_at.values())
+        await tokens.demand_expired(process, *idle)
+    await tokens.demand_stored(wrong, len(renewed_at))
+
+
+@story
+async def logins_and_a_leader_in_the_future(stage):
+    await _logins_beside(stage, (await _nodes(stage))[0], DAYS_40)
+
+
+@story
+async def logins_and_a_leader_in_the_past(stage):
+    await _logins_beside(stage, (await _nodes(stage))[0], -DAYS_40)
+
+
+@story
+async def logins_and_a_follower_in_the_future(stage):
+    await _logins_beside(stage, (await _nodes(stage))[1], 3600)
+
+
+@story
+async def logins_and_a_follower_in_the_past(stage):
+    await _logins_beside(stage, (await _nodes(stage))[1], -3600)
+
+
+async def _logins_without_agreement(stage, offset):
+    """A node with a wrong clock starts while the third voter is partitioned, so it cannot tell
+    which clock is right. Its tokens are valid, and expire normally after the partition."""
+    right, wrong, third = await _nodes(stage)
+    tokens = Tokens(stage.world)
+    found = [await tokens.issue(right)]
+    stage.cut_off(third)
+    wrong.host.wall_offset = offset
+    wrong = await stage.restart(wrong)
+    await _put(wrong)
+    found.append(await tokens.issue(wrong))
+    await tokens.sweep(wrong)
+    await tokens.demand_valid(wrong, *found)
+    stage.heal()
+    await trio.sleep(clock.INTERVAL + 2)
+    for process in (right, wrong, third):
+        await tokens.sweep(process)
+        await tokens.demand_valid(process, *found)
+    for _ in range(3):
+        await tokens.pass_time()
+    for process in (right, wrong, third):
+        await tokens.demand_expired(process, *found)
+
+
+@story
+async def logins_with_two_clocks_one_ahead(stage):
+    await _logins_without_agreement(stage, DAYS_40)
+
+
+@story
+async def logins_with_two_clocks_one_behind(stage):
+    await _logins_without_agreement(stage, -DAYS_40)
 
 
 # ---- clones

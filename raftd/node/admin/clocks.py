@@ -1,32 +1,64 @@
-"""`compare_clocks`: a leader asks the voters for their time, and tells raftd.node.clock."""
+"""Asks the voters for their time, and updates raftd.node.clock with the result."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping
 
 import trio
 
 from raftd.node.admin.poll import poll
+from raftd.node.admin.reports import NodeReport
+from raftd.node.clock import is_agreement
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.raft import quorum
 from raftd.raft.state import LEADER
+from raftd.workloads.clocks import Bounds, majority_bounds
 
-INTERVAL = 10.0
-"""Seconds between two comparisons. The first one is at the beginning of a term."""
-_TIMEOUT = 1.0
+_LOOK_INTERVAL = 1.0
+"""Seconds between two checks whether the leader's comparison is out of date."""
+_LEAST_TIMEOUT = 1.0
+"""Seconds to wait for the voters, unless half an election timeout is longer."""
 
 
 async def compare_clocks(core: Core, peers: Peers) -> None:
-    """Runs until it is cancelled."""
-    state = core.state
+    """Keep `core.clock` current while this node leads. Runs until it is cancelled."""
     while True:
-        while state.role is not LEADER:
+        while core.state.role is not LEADER:
             await core.roles_changed.park()
-        term, voters = state.current_term, state.configuration.voters
-        asked = trio.current_time()
-        times = [core.wall_clock()] if state.name in voters else []
-        reports = await poll(peers, [name for name in voters if name != state.name], _TIMEOUT)
-        times += [report.time_ms / 1000 for report in reports.values()]
-        core.clock.compare([time - asked for time in times], quorum.size(voters))
-        with trio.move_on_after(_TIMEOUT if core.clock.reached() is None else INTERVAL):
-            while state.current_term == term:
-                await core.roles_changed.park()
+        await refresh(core, peers)
+        with trio.move_on_after(_LOOK_INTERVAL):
+            await core.roles_changed.park()
+
+
+async def refresh(core: Core, peers: Peers) -> None:
+    """Compare the clocks, unless `core.clock` is current or another task has just done so."""
+    clock, called_at = core.clock, trio.current_time()
+    if not clock.is_current:
+        async with clock.comparing:
+            if not clock.is_current and clock.compared_at <= called_at:
+                await _compare(core, peers)
+
+
+async def agreed_time_ms(core: Core, peers: Peers) -> int:
+    """Return the majority's Unix time in milliseconds."""
+    await refresh(core, peers)
+    return int(core.clock.now() * 1000)
+
+
+async def _compare(core: Core, peers: Peers) -> None:
+    """Ask the voters. Once a majority agrees, a slow or dead voter is not waited for."""
+    name, voters = core.state.name, core.state.configuration.voters
+    asked = trio.current_time()
+    own = [core.wall_clock()] if name in voters else []
+
+    def offsets(reports: Mapping[str, NodeReport]) -> Bounds | None:
+        times = own + [report.time_ms / 1000 for report in reports.values()]
+        return majority_bounds((time - asked for time in times), len(voters))
+
+    reports = await poll(
+        peers,
+        [each for each in voters if each != name],
+        max(_LEAST_TIMEOUT, core.settings.raft.election_timeout[0] / 2),
+        is_enough=lambda reports: is_agreement(offsets(reports)),
+    )
+    core.clock.update(offsets(reports))

@@ -18,7 +18,7 @@ from raftd.config import revocation, settings
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin import key_rules, transfers
 from raftd.node.admin.assessment import assess
-from raftd.node.admin.poll import agreed_time_ms
+from raftd.node.admin.clocks import agreed_time_ms
 from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers

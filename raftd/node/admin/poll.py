@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 import trio
 
 from raftd.node.admin.reports import NodeReport
-from raftd.node.core import Core
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.state_machine import features
 from raftd.transport.transport import Unreachable
@@ -24,9 +23,11 @@ async def poll(
     *,
     vitals: bool = False,
     probe: tuple[str, ...] = (),
+    is_enough: Callable[[Mapping[str, NodeReport]], bool] = lambda _: False,
 ) -> dict[str, NodeReport]:
     """Return the reports of the members that answer within `timeout` seconds.
 
+    The others are not waited for once `is_enough` accepts the reports that have arrived.
     Half a round trip is subtracted from `time_ms`, so that the clocks can be compared.
     """
     reports: dict[str, NodeReport] = {}
@@ -42,6 +43,8 @@ async def poll(
                 half_ms = round((trio.current_time() - asked) * 500)
                 time_ms = report.time_ms - half_ms
                 reports[name] = msgspec.structs.replace(report, time_ms=time_ms)
+                if is_enough(reports):
+                    nursery.cancel_scope.cancel()
         except (Unreachable, PeerRefused, msgspec.DecodeError):
             return
 
@@ -49,18 +52,6 @@ async def poll(
         for name in names:
             nursery.start_soon(ask, name)
     return reports
-
-
-async def agreed_time_ms(core: Core, peers: Peers) -> int:
-    """The Unix time by the median of the clocks of the members that answer, so that one wrong
-    clock decides nothing. Between two in the middle, the one nearer to this node's counts."""
-    state = core.state
-    others = [name for name in state.configuration.joined if name != state.name]
-    own_ms = int(core.wall_clock() * 1000)
-    reports = await poll(peers, others, core.settings.raft.election_timeout[0] / 2)
-    clocks = sorted([own_ms, *(each.time_ms for each in reports.values())])
-    middle = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
-    return min(middle, key=lambda each: abs(each - own_ms))
 
 
 def _has_tables(report: bytes) -> bool:

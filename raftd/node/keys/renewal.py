@@ -17,8 +17,9 @@ import trio
 
 from raftd.config.credentials import CredentialsError
 from raftd.errors import CallFailed
+from raftd.node.admin.clocks import agreed_time_ms
 from raftd.node.admin.members import Members
-from raftd.node.admin.poll import agreed_time_ms, poll
+from raftd.node.admin.poll import poll
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.raft.configuration import MemberKeys, Roster
