@@ -146,6 +146,7 @@ def add(
         parameters["common_name"] = True
     answer = session.call(f"{NODE}.AddClient", parameters, changes=True)
     client = answer.pop("client")
+    answer["warnings"] += _password_warnings(parameters.get("password", ""))
     for warning in answer["warnings"]:
         _warn(warning)
     if session.json:
@@ -166,6 +167,15 @@ def _read_password(name: str) -> str:
     if not text or re.search("[\0\r\n\ud800-\udfff]", text):
         raise Failure("the password must be one line of UTF-8 text, not empty", ExitCode.USAGE)
     return text
+
+
+def _password_warnings(password: str) -> list[str]:
+    """Whitespace at either end is usually an accident of copying or of a script."""
+    warning = (
+        "the password begins or ends with whitespace, which clients must send too; if that is not"
+        " intended, set the password again"
+    )
+    return [] if password == password.strip() else [warning]
 
 
 def _certificates_in(file: str) -> str:

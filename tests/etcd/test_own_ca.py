@@ -135,7 +135,8 @@ def test_passwords_beside_certificates(desk, monkeypatch):  # noqa: F811
     for wrong in (b"", b"\n", b"two\nlines\n", b"\xff", b"a\0b", b"x" * 73):
         typed(wrong, "app --all", 2)
     said = typed("\ufeff pä ß \r\n".encode(), "app --write /app/")
-    assert (said, desk.said) == ("added app (password): write /app/\n", "")
+    assert said == "added app (password): write /app/\n"
+    assert desk.said.count("\n") == desk.said.count("begins or ends with whitespace") == 1
     desk.ctl("clients add all --all")
     desk.until("all", "served")
     desk.until("app", DENIED)
