@@ -3,8 +3,9 @@
 A token is random. The store has only its SHA-256, in the key raftd/etcd/tokens/SHA256, whose value
 is a `Login` in JSON. As in etcd, a token lasts while it is used: some libraries log in only once.
 
-Times come from the majority's clock (raftd.node.clock). If that only gives bounds, a lifetime starts
-at the latest possible time and is checked against the earliest, so a wrong clock never shortens it.
+Times come from the majority's clock (raftd.node.clock). If that only gives bounds, a lifetime
+starts at the latest possible time and is checked against the earliest. A wrong clock therefore
+never shortens it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ import trio
 
 from raftd.api.access import DAEMON, Caller
 from raftd.api.client_list import CLIENTS, Client, clients_in, is_name
+from raftd.api.login_queue import LoginQueue
 from raftd.api.publishing import RETRY_INTERVAL, TIMEOUT
+from raftd.api.recent_logins import RecentLogins
 from raftd.api.store import Store
 from raftd.errors import CallFailed, Code, Refused
 from raftd.node.admin import clocks
@@ -64,6 +67,8 @@ class Logins:
         self._remembered: dict[bytes, Login] = {}
         """By token, the oldest first. Another node may have renewed one since."""
         self._renewing: set[bytes] = set()
+        self.recent = RecentLogins(node.core.scheduler)
+        self.queue = LoginQueue()
 
     async def client(self, name: str, *, timeout: float) -> Client:
         """Linearizable. A name that is not listed has no rights and no password."""
@@ -86,6 +91,13 @@ class Logins:
         await self._store.put(_key_of(token), value, caller=_PORT, timeout=timeout)
         self._remember(token, login)
         return token.decode()
+
+    async def is_reusable(self, token: str, *, timeout: float) -> bool:
+        """Return whether a token that this node has issued is as good as a new one.
+
+        The caller has made a linearizable read, so this node's state is recent enough."""
+        login = await self.find(token.encode(), stale=True, timeout=timeout) if token else None
+        return login is not None and self._seconds_left(login) > LIFETIME / 2
 
     def remembered(self, token: bytes) -> Login | None:
         """None if it has expired, or this node has to `find` it first."""

@@ -10,11 +10,13 @@ import trio
 from raftd.api import password_hash
 from raftd.api.client_list import MAX_NAME
 from raftd.api.logins import Login
-from raftd.errors import CallFailed
+from raftd.api.recent_logins import Source
+from raftd.errors import Busy, CallFailed
 from raftd.etcd import status
+from raftd.etcd.attempts import Asker
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure
+from raftd.etcd.status import Failure, Grpc, Status
 
 _PATIENCE = 1.0
 """Seconds for which a caller that needs no login waits to learn whether it has a password."""
@@ -24,21 +26,45 @@ async def authenticate(call: Call, request: Message) -> Message:
     port, connection, name = call.port, call.exchange.connection, request.name[: MAX_NAME + 1]
     if port.admission.has_rights(connection.client) and not await _has_password(call, name):
         raise Failure(status.NO_AUTHENTICATION)
-    with trio.move_on_after(call.timeout):
+    logins, deadline = call.api.clients.logins, trio.current_time() + call.timeout
+    with trio.move_on_at(deadline):
         asker = await port.callers.asker_of(call)
-        client = await call.api.clients.logins.client(name, timeout=call.timeout)
+        client = await logins.client(name, timeout=call.timeout)
         if not (client.password or port.admission.has_passwords):
             raise Failure(status.WRONG_PASSWORD)
-        matches = password_hash.matches, request.password, client.password
-        if not await port.attempts.check(asker, name, partial(port.scheduler.in_thread, *matches)):
-            # An unknown name may be a password that was typed into the wrong field.
-            who = f'"{name}"' if client.password else "a name that has none"
-            port.attempts.log(f"wrong password for {who}, from {connection.client.host}")
-            raise Failure(status.WRONG_PASSWORD)
-        token = await call.api.clients.logins.issue(name, client, timeout=call.timeout)
-        port.callers.recognize(connection, Login(name, client.stamp, 0))
-        return pb.AuthenticateResponse(header=port.header(), token=token)
+        login = Login(name, client.stamp, 0)
+        source = Source(Asker.stranger(connection.client.host).network, name, client.stamp)
+        async with logins.recent.after_first_check(source, asker):
+            verified = logins.recent.find(source, request.password)
+            if verified is None:
+                await _check(call, asker, deadline, name, request.password, client.password)
+                is_listed = partial(port.admission.accepts, login)
+                verified = logins.recent.add(source, request.password, is_listed)
+        if not await logins.is_reusable(verified.token, timeout=call.timeout):
+            verified.token = await logins.issue(name, client, timeout=call.timeout)
+        port.callers.recognize(connection, login)
+        return pb.AuthenticateResponse(header=port.header(), token=verified.token)
     raise Failure(status.TIMED_OUT)
+
+
+async def _check(
+    call: Call, asker: Asker, deadline: float, name: str, password: str, hashed: str
+) -> None:
+    """Check a password with bcrypt. Raises Failure if it is wrong, or cannot be checked in time."""
+    port, host = call.port, call.exchange.connection.client.host
+    matches = partial(port.scheduler.in_thread, password_hash.matches, password, hashed)
+    in_turn = partial(port.attempts.check, asker, name, matches)
+    try:
+        is_right = await call.api.clients.logins.queue.run(asker, deadline, in_turn)
+    except Busy as error:
+        port.attempts.log(f"rejected a login from {host}: {error}")
+        # Clients treat this code as temporary, unlike that of status.TOO_MANY_REQUESTS.
+        raise Failure(Status(Grpc.UNAVAILABLE, f"raftd: {error}")) from None
+    if not is_right:
+        # An unknown name may be a password that was typed into the wrong field.
+        who = f'"{name}"' if hashed else "a name that has none"
+        port.attempts.log(f"wrong password for {who}, from {host}")
+        raise Failure(status.WRONG_PASSWORD)
 
 
 async def _has_password(call: Call, name: str) -> bool:

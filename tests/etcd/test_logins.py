@@ -191,7 +191,7 @@ async def test_a_token_lasts_while_it_is_used(autojump_clock, tmp_path, monkeypa
     monkeypatch.setattr(callers, "UPKEEP_INTERVAL", 1.0)
     async with doors(tmp_path) as (one, other):
         await one.add()
-        used, watching, idle = [await one.log_in() for _ in range(3)]
+        used, watching, idle = [await one.anew(f"192.0.2.{n}").log_in() for n in (1, 2, 3)]
         await one.begin("Watch", WATCH, headers=[("token", watching)])
         for door in (one, other, other, one):
             for name in one.cluster.names:
