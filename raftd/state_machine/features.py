@@ -4,6 +4,7 @@
     1   checks: the state's hash stands in the log from time to time (state_hash.py)
     2   everything that release 0.2.0 adds to the log and to the state
     3   everything that release 0.3.0 adds to them, and to the messages between nodes
+    4   everything that release 0.4.0 adds to them
 
 A node that supports a level supports all below it. Once every member has said what it supports, the
 leader proposes a FEATURES entry with the highest common level. The level holds from this entry on.
@@ -25,8 +26,9 @@ from __future__ import annotations
 CHECKS = 1
 RELEASE_0_2 = 2
 RELEASE_0_3 = 3
-SUPPORTED = RELEASE_0_3
-FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0", RELEASE_0_3: "0.3.0"}
+RELEASE_0_4 = 4
+SUPPORTED = RELEASE_0_4
+FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0", RELEASE_0_3: "0.3.0", RELEASE_0_4: "0.4.0"}
 """For each level the first raftd that supports it."""
 
 

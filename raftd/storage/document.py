@@ -22,7 +22,7 @@ import msgspec
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull, is_full
 from raftd.storage.files import Files, naming
 
-VERSION = 4
+VERSION = 5
 """The newest version that this raftd knows. Documents without anything new have version 1."""
 MAX_BYTES = 4 << 20
 T = TypeVar("T")

@@ -303,7 +303,7 @@ async def test_a_feature_waits_for_the_last_old_member(
         await cluster.start("n1")
         await checked(cluster)
         for host in cluster.hosts.values():
-            assert host.disk._document.format == 4
+            assert host.disk._document.format == 5
 
 
 async def test_the_directory_says_so_before_the_entry_is_there(
@@ -327,7 +327,7 @@ async def test_the_directory_says_so_before_the_entry_is_there(
         await checked(cluster)
         assert seen
         assert seen[0] == 2, "the previous release can open it until the entry is applied"
-        assert leader.disk.document.format == 4
+        assert leader.disk.document.format == 5
 
 
 async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
@@ -346,7 +346,7 @@ async def test_a_follower_that_gets_a_snapshot_gets_the_hash(
         await cluster.start(late)
         await checked(cluster)
         assert context(cluster[late]).hash == context(leader).hash
-        assert cluster[late].disk._document.format == 4
+        assert cluster[late].disk._document.format == 5
 
 
 async def tables_compared(cluster: Cluster) -> int:
