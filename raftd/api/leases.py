@@ -13,9 +13,11 @@ half: the leader, which ends a lease some time after that. keeper.py sends the k
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 import trio
 
@@ -29,18 +31,11 @@ from raftd.api.access import (
     check_owner,
 )
 from raftd.api.limits import within
+from raftd.api.renewal import Renewal
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store, decode_answer
-from raftd.errors import (
-    Busy,
-    Code,
-    Invalid,
-    LeaseLost,
-    NoQuorum,
-    OutcomeUnknown,
-    Refused,
-)
+from raftd.errors import Busy, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import MARGIN, MARGIN_PART, tick
 from raftd.state_machine.kv import queries
@@ -49,8 +44,6 @@ from raftd.state_machine.kv.queries import Lease, LeasesFound
 
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
-ATTEMPT_TICKS = 5
-"""Ticks that the leader has to answer a single keep-alive, before it is sent again."""
 FILE_INTERVAL = 0.1
 """Seconds between two looks at a file whose client has left."""
 CLOCK = time.CLOCK_BOOTTIME
@@ -130,31 +123,22 @@ class Leases:
         gone = dict.fromkeys(ids, keeper.GONE)
         if not ttls_ms:
             return {**gone}
+        send = partial(self._node.leases.keep_alive, [*ttls_ms])
         shortest = tick(min(ttls_ms.values()))
-        patience, pause = ATTEMPT_TICKS * shortest, shortest / 2
-        while True:
-            sent = self._keeper.boot_clock()
-            left = max(0.0, deadline - trio.current_time())
-            try:
-                answer = await self._node.leases.keep_alive([*ttls_ms], min(left, patience))
-            except (NoQuorum, OutcomeUnknown, Busy) as error:
-                if trio.current_time() + pause > deadline:
-                    # Even if the leader was asked, nobody may rely on the lease for longer.
-                    raise NoQuorum(str(error)) from error
-                with trio.move_on_after(pause):
-                    await self._node.core.roles_changed.park()
-            else:
-                chosen = {each.id for each in found if each.id != each.granted}
-                held = {id_: Held.since(sent, id_, ttl_ms) for id_, ttl_ms in ttls_ms.items()}
-                told = {
-                    each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen
-                }
-                return {**gone, **held, **keeper.lost_in(answer), **told}
+        renewal = Renewal(self._node.core, send, self._keeper.boot_clock, shortest)
+        sent, answer = await renewal.run(deadline)
+        chosen = {each.id for each in found if each.id != each.granted}
+        held = {id_: Held.since(sent, id_, ttl_ms) for id_, ttl_ms in ttls_ms.items()}
+        told = {each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen}
+        return {**gone, **held, **keeper.lost_in(answer), **told}
 
-    def is_fresh(self, held: Held) -> bool:
-        """Whether a holder that counts the TTL from now on stays within the leader's margin."""
-        age = self._keeper.boot_clock() - (held.until_ms - held.ttl_ms) / 1000
-        return age <= min(MARGIN, held.ttl_ms / 1000 / MARGIN_PART) / 2
+    def seconds_left(self, held: Held) -> int:
+        """Return the whole seconds for which a holder that counts from now may rely on the lease.
+
+        This includes half of the leader's margin, so a quick renewal gives the full TTL."""
+        ttl = held.ttl_ms / 1000
+        left = held.until_ms / 1000 - self._keeper.boot_clock()
+        return math.floor(min(ttl, left + min(MARGIN, ttl / MARGIN_PART) / 2))
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
         """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""

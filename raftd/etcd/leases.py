@@ -1,22 +1,27 @@
 """The Lease service.
 
-etcd's clients count a TTL from the arrival of the response, and the leader from the arrival of the
-request, plus a margin. So a renewal that took more than half of that margin is made again.
+etcd's clients count a TTL from the arrival of the response, but the leader counts from the arrival
+of the request. The response to a slow request therefore has a shorter TTL: the time that is left.
+It never has TTL 0 for a live lease, because clients take that to mean that the lease has expired.
 """
 
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from itertools import islice
 
 import trio
 
 from raftd.api.sessions import Held
+from raftd.errors import Busy, NoQuorum
 from raftd.etcd import status
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, invalid
 
+MIN_TTL = 2
+"""As in etcd. With a TTL of 1, any slow renewal would leave less than a whole second."""
 MAX_TTL = 9_000_000_000
 _AT_ONCE = 256
 """Keep-alives of one stream that are under way together."""
@@ -27,14 +32,20 @@ async def grant(call: Call, request: Message) -> Message:
         raise Failure(status.TTL_TOO_LARGE)
     if request.ID < 0:
         raise invalid("the ID of a lease must be positive, or 0 to get one")
-    leases = call.api.leases
-    ttl_ms = max(request.TTL, math.ceil(leases.least_ttl_ms / 1000)) * 1000
+    leases, deadline = call.api.leases, trio.current_time() + call.timeout
+    ttl = max(request.TTL, MIN_TTL, math.ceil(leases.least_ttl_ms / 1000))
     held = await call.api.remote_leases.grant(
-        ttl_ms, request.ID, caller=call.caller, timeout=call.timeout
+        ttl * 1000, request.ID, caller=call.caller, timeout=call.timeout
     )
-    if not leases.is_fresh(held) and not await _renew(call, [held.id]):
+    if leases.seconds_left(held) < ttl:
+        # Many clients ignore the TTL of this response, so try to restore what an election has
+        # cost. The lease exists, so a renewal that fails must not make the call fail.
+        patience = min(deadline - trio.current_time(), ttl) / 2
+        with suppress(NoQuorum, Busy):
+            held = await leases.keep_alive(held.id, caller=call.caller, timeout=max(0, patience))
+    if (left := leases.seconds_left(held)) < 1:
         raise Failure(status.TIMED_OUT)
-    return pb.LeaseResponse(header=call.port.header(), ID=held.id, TTL=held.ttl_ms // 1000)
+    return pb.LeaseResponse(header=call.port.header(), ID=held.id, TTL=left)
 
 
 async def revoke(call: Call, request: Message) -> Message:
@@ -52,25 +63,34 @@ async def keep_alive(call: Call) -> None:
         await call.turn(len(ids))
         await call.room()
         revision = call.api.intervals.revision  # taken first: the lease was alive at it
-        alive = await _renew(call, ids)
+        ttls = await _renew(call, ids)
         header = call.port.header(revision)
         for lease in ids:
-            ttl = alive[lease].ttl_ms // 1000 if lease in alive else 0
-            call.send_now(call.encode(pb.LeaseResponse(header=header, ID=lease, TTL=ttl)))
+            response = pb.LeaseResponse(header=header, ID=lease, TTL=ttls.get(lease, 0))
+            call.send_now(call.encode(response))
 
 
-async def _renew(call: Call, ids: list[int]) -> dict[int, Held]:
-    """Returns those that exist. All of them were renewed a moment ago."""
+async def _renew(call: Call, ids: list[int]) -> dict[int, int]:
+    """Renew the leases, and return the TTL for each one that exists.
+
+    A renewal that has left less than a second is repeated."""
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
     alive: dict[int, Held] = {}
+    ttls: dict[int, int] = {}
     due = {lease for lease in ids if lease > 0}
     while due:
         if (left := deadline - trio.current_time()) <= 0:
             raise Failure(status.TIMED_OUT)
-        renewed = await leases.keep_all_alive([*due], caller=call.caller, timeout=left)
+        try:
+            renewed = await leases.keep_all_alive([*due], caller=call.caller, timeout=left)
+        except NoQuorum:  # after "no leader", etcd's library gives up some leases
+            raise Failure(
+                status.TIMED_OUT if call.api.endpoints.leader else status.NO_LEADER
+            ) from None
         alive = {id_: held for id_, held in (alive | renewed).items() if isinstance(held, Held)}
-        due = {lease for lease, held in alive.items() if not leases.is_fresh(held)}
-    return alive
+        ttls = {lease: leases.seconds_left(held) for lease, held in alive.items()}
+        due = {lease for lease, ttl in ttls.items() if ttl < 1}
+    return ttls
 
 
 async def time_to_live(call: Call, request: Message) -> Message:

@@ -4,7 +4,6 @@ import json
 import random
 
 import pytest
-import trio
 
 from raftd.etcd.methods import METHODS
 from tests.etcd.clients import b64
@@ -47,18 +46,6 @@ async def test_an_election_fails_nothing(autojump_clock, port):
     await port.wait(8)
     assert [each.TTL for each in alive.responses] == [30, 0, 30]
     assert watch.responses[1].header.revision == put.responses[0].header.revision
-
-
-async def test_a_late_renewal_is_not_passed_on(autojump_clock, port):
-    await port.call("LeaseGrant", ID=7, TTL=30)
-
-    async def hop(_, target):
-        await trio.sleep(0.6 if target == port.host.name else 0.001)
-
-    port.cluster.network.weather.hop = hop
-    alive = await port.begin("LeaseKeepAlive", {"ID": 7})
-    await port.wait(8)
-    assert (alive.responses, alive.status[0]) == ([], 14)
 
 
 async def test_raftds_own_keys_do_not_exist(autojump_clock, port):

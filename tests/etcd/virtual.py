@@ -90,12 +90,9 @@ class Served:
 
 
 @asynccontextmanager
-async def served(directory):
-    async with (
-        running(directory, raft=CALM, segment_bytes=4 << 20) as cluster,
-        Scheduler().open() as scheduler,
-    ):
-        host, _ = await cluster.followers()
+async def port_of(cluster, host, directory):
+    """Open an etcd port on a running node."""
+    async with Scheduler().open() as scheduler:
         api = Api(host.node, reload=bool)
         api.leases._keeper.boot_clock = trio.current_time
         await api.endpoints.until_upgraded()
@@ -103,3 +100,11 @@ async def served(directory):
         scheduler.in_task(port.serve)
         async with Server(scheduler, listener=port.listener) as server:
             yield Served(cluster, host, port, server)
+
+
+@asynccontextmanager
+async def served(directory, settings=CALM):
+    async with running(directory, raft=settings, segment_bytes=4 << 20) as cluster:
+        host, _ = await cluster.followers()
+        async with port_of(cluster, host, directory) as port:
+            yield port

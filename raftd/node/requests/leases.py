@@ -172,6 +172,7 @@ class Leases:
         leases = await self._look_up(others, read_index)
         if aged := [lease for lease in leases if is_long(lease) and not lease.closed]:
             await self._renew_long(times.term, aged)
+            await self._applier.when_applied(read_index)
             leases = await self._look_up(others, read_index)
         gone = others - {lease.id for lease in leases}
         closed = [(lease.id, lease.closed) for lease in leases if lease.closed]
@@ -198,16 +199,21 @@ class Leases:
         return found.leases
 
     async def _renew_long(self, term: int, leases: list[Lease]) -> None:
-        """The next leader must know it, too. Done when it is applied."""
+        """Write the renewal into the log, for the next leader. Returns when it is committed, which
+        does not have to wait for this node's own disk."""
         for part in _parts(leases):
             ages = tuple((lease.id, lease.granted, 0) for lease in part)
             try:
                 index = self._append(LeaseAge(term, ages))
             except (algorithm.Busy, algorithm.NotLeader) as error:
                 raise NoQuorum(str(error)) from error
-            await self._applier.when_applied(index)
-            if self._state.role is not LEADER or self._state.current_term != term:
+            while self._leads(term) and self._state.commit_index < index:
+                await self._core.progressed.park()
+            if not self._leads(term):
                 raise NoQuorum(f"{self._state.name} no longer leads")  # it may be another entry
+
+    def _leads(self, term: int) -> bool:
+        return self._state.role is LEADER and self._state.current_term == term
 
     async def _find(self, ids: tuple[int, ...] | None) -> LeasesFound:
         """Return the leases in this node's state."""

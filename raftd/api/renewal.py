@@ -1,0 +1,77 @@
+"""`Renewal` sends one keep-alive to the leader, and repeats it until there is a response.
+
+A repetition does not replace the earlier attempts. If it did, a leader that is merely slow would
+never respond in time. The first response counts, together with the time at which its attempt was
+sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from raftd.errors import Busy, NoQuorum, OutcomeUnknown
+from raftd.node.core import Core
+from raftd.scheduler.promise import Promise
+from raftd.wire.client_messages import KeepAliveResponse
+
+PATIENCE_TICKS = 5
+"""Ticks after which an unanswered attempt is repeated. This interval doubles each time."""
+ATTEMPT_TIMEOUT = 10.0
+"""The most seconds for which one attempt stays open."""
+
+
+class Renewal:
+    """`send` makes one attempt with the given timeout. `tick` is that of the shortest lease."""
+
+    def __init__(
+        self,
+        core: Core,
+        send: Callable[[float], Promise[KeepAliveResponse]],
+        boot_clock: Callable[[], float],
+        tick: float,
+    ) -> None:
+        self._roles_changed = core.roles_changed
+        self._send = send
+        self._boot_clock = boot_clock
+        self._tick = tick
+        self._outcome: Promise[tuple[float, KeepAliveResponse]] = Promise()
+        self._failure = "the leader has not responded in time"
+        self._pause = trio.CancelScope()
+        """Ends when there is an outcome, or when the next attempt is due."""
+
+    async def run(self, deadline: float) -> tuple[float, KeepAliveResponse]:
+        """Return when the successful attempt was sent, by `boot_clock`, and the leader's response.
+
+        Raises Refused, and NoQuorum at the deadline. The leader may have received an attempt even
+        then, but nobody may rely on that."""
+        patience = PATIENCE_TICKS * self._tick
+        while True:
+            now, sent = trio.current_time(), self._boot_clock()
+            self._pause = pause = trio.CancelScope(deadline=min(deadline, now + patience))
+            attempt = self._send(min(ATTEMPT_TIMEOUT, max(0.0, deadline - now)))
+            attempt.when_done(partial(self._finished, sent, pause))
+            with pause:
+                await self._roles_changed.park()  # a new leader is asked immediately
+            if self._outcome.is_done:
+                return self._outcome.result()
+            if trio.current_time() >= deadline:
+                raise NoQuorum(self._failure)
+            if pause.cancelled_caught and not attempt.is_done:
+                patience *= 2
+
+    def _finished(
+        self, sent: float, pause: trio.CancelScope, attempt: Promise[KeepAliveResponse]
+    ) -> None:
+        error = attempt.error
+        if isinstance(error, NoQuorum | OutcomeUnknown | Busy):
+            self._failure = str(error)
+            pause.deadline = min(pause.deadline, trio.current_time() + self._tick / 2)
+            return
+        if error is None:
+            self._outcome.set((sent, attempt.result()))
+        else:
+            self._outcome.fail(error)
+        self._pause.cancel()
