@@ -93,6 +93,14 @@ class Endpoints:
         return state.leader if is_heard else None
 
     @property
+    def awaits_first_leader(self) -> bool:
+        """Whether the node has just started, and has not heard from a leader yet."""
+        return self._node.core.awaits_first_leader
+
+    async def first_leader(self, timeout: float) -> None:
+        await self._node.core.first_leader(timeout)
+
+    @property
     def election_timeout(self) -> float:
         """The shortest, in seconds."""
         return self._node.core.settings.raft.election_timeout[0]

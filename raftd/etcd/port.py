@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -87,11 +88,23 @@ class Port:
             exchange.refuse(403, "raftd takes no requests from web pages")
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
             method = methods.for_http(exchange.method, exchange.path)
-            self.callers.begin(JsonCall(self, exchange, method, caller))
+            self._begin(JsonCall(self, exchange, method, caller))
         elif b":path" in headers and exchange.method == b"POST":
-            self.callers.begin(GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller))
+            self._begin(GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller))
         else:
             exchange.refuse(400, "gRPC needs HTTP/2 and POST")
+
+    def _begin(self, call: Call) -> None:
+        if call.needs_leader and self.api.endpoints.awaits_first_leader:
+            call.spawn(partial(self._begin_with_first_leader, call))
+        else:
+            self.callers.begin(call)
+
+    async def _begin_with_first_leader(self, call: Call) -> None:
+        """Clients reconnect sooner after a restart than the leader does, and some of them treat
+        "no leader" as the end of a watch."""
+        await self.api.endpoints.first_leader(call.timeout)
+        self.scheduler.soon(partial(self.callers.begin, call))
 
     def header(self, revision: int | None = None) -> Message:
         """The header of a response, by default for the newest revision. The next call changes it,

@@ -69,6 +69,25 @@ class Core:
     progressed: ParkingLot
     """Wakes tasks when entries are added, removed, committed or applied."""
     timings: Timings = field(default_factory=Timings)
+    started_at: float = field(default_factory=trio.current_time)
+    """In trio's seconds."""
+
+    @property
+    def awaits_first_leader(self) -> bool:
+        """Whether this node knows no leader, but has only just started. That is no evidence that
+        the cluster has none."""
+        return self.state.leader is None and trio.current_time() < self._starting_until
+
+    async def first_leader(self, timeout: float) -> None:
+        """Wait while `awaits_first_leader`, for at most `timeout` seconds."""
+        with trio.move_on_at(min(self._starting_until, trio.current_time() + timeout)):
+            while self.state.leader is None:
+                await self.roles_changed.park()
+
+    @property
+    def _starting_until(self) -> float:
+        """All nodes may have started together, and their election may have a split vote."""
+        return self.started_at + 2 * self.settings.raft.election_timeout[1]
 
     @property
     def phase(self) -> float:

@@ -2,14 +2,19 @@
 
 import json
 import random
+from functools import partial
 
 import pytest
+import trio
 
+from raftd.errors import NoQuorum
 from raftd.etcd.methods import METHODS
+from tests.api.test_leases import CALM
 from tests.etcd.clients import b64
 from tests.etcd.test_json_form import fields
-from tests.etcd.virtual import framed
+from tests.etcd.virtual import framed, port_of
 from tests.http.wire import damaged, post
+from tests.node.cluster import running
 
 NO_LEADER = (14, "etcdserver: no leader")
 HAS_LEADER = [("hasleader", "true")]
@@ -46,6 +51,37 @@ async def test_an_election_fails_nothing(autojump_clock, port):
     await port.wait(8)
     assert [each.TTL for each in alive.responses] == [30, 0, 30]
     assert watch.responses[1].header.revision == put.responses[0].header.revision
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+async def test_a_restarted_node_waits_for_its_first_leader(autojump_clock, tmp_path, has_leader):
+    async with running(tmp_path, raft=CALM) as cluster:
+        host, _ = await cluster.followers()
+        await trio.sleep(0.5)
+        await cluster.crash(host.name)
+        connected = trio.Event()
+
+        async def hop(*ends):
+            await (connected.wait() if host.name in ends else trio.lowlevel.checkpoint())
+            await trio.sleep(0.001)
+
+        cluster.network.weather.hop = hop
+        await cluster.start(host.name)
+        async with port_of(cluster, host, tmp_path) as port:
+            watch = await port.begin("Watch", WATCH, headers=HAS_LEADER)
+            transfer = port.port.scheduler.in_task(
+                partial(host.node.transfer_leadership, host.name, timeout=10), failures=(NoQuorum,)
+            )
+            await port.wait(0.5)
+            assert (watch.status, transfer.is_done) == (None, False)
+            if has_leader:
+                connected.set()
+            await port.wait(3.5)
+            if has_leader:
+                assert (watch.status, watch.responses[0].created) == (None, True)
+                assert transfer.result() == host.name
+            else:
+                assert (watch.status, type(transfer.error)) == (NO_LEADER, NoQuorum)
 
 
 async def test_raftds_own_keys_do_not_exist(autojump_clock, port):

@@ -11,7 +11,6 @@ from tests.system.loopback import needs_namespaces, own_loopback
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import wait_until
 from tests.upgrade import site
-from tests.upgrade.live.steps import transfer_leadership
 from tests.upgrade.releases import CURRENT, run
 
 
@@ -123,7 +122,7 @@ def test_a_leader_with_a_wrong_clock_voids_no_token():
         (first.directory / "sitecustomize.py").write_text(later)
         first.environment["PYTHONPATH"] = f"{first.directory}:{REPOSITORY}"
         cluster.start()
-        transfer_leadership(CURRENT, first)  # node1 may not have heard from the leader yet
+        raftctl(first, "leader transfer node1")
         until_found(first, "waits until node4 has joined")
         late = Node(cluster.directory / "node4", {"name": "node4"})
         site.set_up(CURRENT, late, "join", text=json.loads(added)["token"])

@@ -11,6 +11,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
+import msgspec
+import trio
+
 from raftd.errors import Busy, CallFailed, Code, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.core import Core
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
@@ -41,7 +44,32 @@ def at_leader(
     expected: type[T],
     timeout: float,
 ) -> Promise[T]:
-    """Return the leader's answer. If this node leads, `here` makes it. Fails with CallFailed."""
+    """Return the leader's answer. If this node leads, `here` makes it. Fails with CallFailed.
+
+    A node that has just started waits for its first leader, for up to half of `timeout`."""
+    if not core.awaits_first_leader:
+        return at_known_leader(core, peers, request, here, expected, timeout)
+
+    async def wait_and_ask() -> T:
+        deadline = trio.current_time() + timeout
+        await core.first_leader(timeout / 2)
+        left, shortened = max(0.0, deadline - trio.current_time()), request
+        if hasattr(request, "timeout_ms"):
+            shortened = msgspec.structs.replace(request, timeout_ms=int(left * 1000))
+        return await at_known_leader(core, peers, shortened, here, expected, left)
+
+    return attempt(core, wait_and_ask)
+
+
+def at_known_leader(
+    core: Core,
+    peers: Peers,
+    request: Request,
+    here: Callable[[Request], Promise[T]],
+    expected: type[T],
+    timeout: float,
+) -> Promise[T]:
+    """Like `at_leader`, but never waits for a leader. It is for callers that try again anyway."""
     state = core.state
     if state.role is LEADER:
         return here(request)

@@ -29,7 +29,7 @@ from raftd.errors import CallFailed, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import at_leader, attempt
+from raftd.node.requests.asking import at_known_leader, at_leader, attempt
 from raftd.node.requests.lease_times import LeaseTimes, is_long
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -77,7 +77,7 @@ class Leases:
         witness = self._core.raft.witness()
         timeout_ms = int(timeout * 1000)
         request = KeepAliveRequest(tuple(ids), timeout_ms, witness.term, witness.saved_index)
-        return at_leader(
+        return at_known_leader(
             self._core, self._peers, request, self.handle_keep_alive, KeepAliveResponse, timeout
         )
 

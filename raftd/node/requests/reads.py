@@ -18,7 +18,7 @@ from raftd.errors import Busy, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import NO_LEADER, ask, at_leader
+from raftd.node.requests.asking import NO_LEADER, ask, at_known_leader
 from raftd.node.requests.lanes import NODE, THREADS, Floor, Lane, Reader
 from raftd.node.requests.tickets import Tickets
 from raftd.raft import overlap
@@ -161,7 +161,7 @@ class Reads:
         self._rounds += 1
         self._asked_at = self._scheduler.now
         batch, self._queue = self._queue, []
-        at_leader(
+        at_known_leader(
             self._core,
             self._peers,
             self._request(),
