@@ -25,6 +25,8 @@ async def _read(call: Call, *, stale: bool) -> str:
     endpoints = call.api.endpoints
     if not stale and endpoints.leader is None:
         return "RAFT NO LEADER"
+    if not stale and (reason := endpoints.why_stuck):
+        return reason
     try:
         await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
     except CallFailed as error:

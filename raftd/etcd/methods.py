@@ -141,6 +141,14 @@ _PAGES = {
 }
 
 
+def is_always_served(method: Method) -> bool:
+    """Whether a node that is out of service still responds, so that clients and monitoring can
+    learn what is wrong and find the other nodes."""
+    if method.handler is auth.authenticate:
+        return False
+    return not method.needs_store or method.handler is cluster.member_list
+
+
 def for_grpc(path: bytes) -> Method:
     return _GRPC.get(path) or (_USERS if path.startswith(b"/etcdserverpb.Auth/") else _UNKNOWN)
 

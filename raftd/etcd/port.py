@@ -23,6 +23,7 @@ from raftd.etcd.gateway import JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.short import ShortPath
+from raftd.etcd.status import Grpc, Status
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
@@ -95,10 +96,24 @@ class Port:
             exchange.refuse(400, "gRPC needs HTTP/2 and POST")
 
     def _begin(self, call: Call) -> None:
+        if self._send_away_if_stuck(call):
+            return
         if call.needs_leader and self.api.endpoints.awaits_first_leader:
             call.spawn(partial(self._begin_with_first_leader, call))
         else:
             self.callers.begin(call)
+
+    def _send_away_if_stuck(self, call: Call) -> bool:
+        """End the call if this node cannot apply entries. Returns whether it was ended.
+
+        Such a node has an outdated list of clients, and its lock waiters never learn that it is
+        their turn. It is therefore out of service, like a member of etcd that has crashed."""
+        reason = self.api.endpoints.why_stuck
+        if reason is None or methods.is_always_served(call.method):
+            return False
+        call.is_sent_away = True
+        call.end(Status(Grpc.UNAVAILABLE, f"raftd: {reason}"))
+        return True
 
     async def _begin_with_first_leader(self, call: Call) -> None:
         """Clients reconnect sooner after a restart than the leader does, and some of them treat
@@ -137,7 +152,7 @@ class Port:
             await trio.sleep(endpoints.election_timeout)
             leaderless = 0 if endpoints.leader else leaderless + 1
             for call in self._lasting:
-                call.end_if_stuck()
+                self._send_away_if_stuck(call)
             if not endpoints.serves_clients:
                 for call in self._lasting:
                     call.end(status.STOPPED)

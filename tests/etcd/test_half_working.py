@@ -2,13 +2,16 @@
 
 from random import Random
 
+import pytest
+import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftd.api.access import DAEMON
 from raftd.etcd.messages import pb
+from raftd.etcd.methods import METHODS
 from raftd.raft.changes import RemoveMember
 from tests.etcd.test_watch import PROGRESS, create
-from tests.etcd.virtual import GRPC, framed
+from tests.etcd.virtual import GRPC, framed, port_of
 from tests.node.cluster import until
 
 
@@ -71,15 +74,54 @@ async def test_a_node_that_cannot_apply_sends_waiting_clients_away(autojump_cloc
     assert [each.status for each in calls] == [None] * 4
     await port.wait(6)
     calls += await waiting()
-    alive.send({"ID": 2})
-    await port.wait()
-    assert [each.status[0] for each in calls] == [14] * 8
-    assert (alive.status, [each.TTL for each in alive.responses]) == (None, [60, 60])
+    assert [each.status[0] for each in (*calls, alive)] == [14] * 9
     assert "the disk is full" in calls[0].status[1]
     port.host.node.core.health.set_state_problem(None)
     await port.wait(1)
     assert (await port.call("Range", key=b"job/", range_end=b"job0")).count == 3
     assert (await port.begin("Watch", create(b"a"))).status is None
+
+
+async def test_a_node_that_cannot_apply_is_out_of_service(autojump_clock, port):
+    health = port.host.node.core.health
+    health.set_state_problem("the disk is full", "disk-full")
+    await port.wait(8)
+    outcomes = {}
+    for method in METHODS:
+        name = method.name.partition("/")[2]
+        outcomes[name] = (await port.begin(name, {})).status
+        if method.needs_store and name != "MemberList":
+            assert outcomes[name] == (14, f"raftd: {port.host.node.lag.reason}"), name
+    assert outcomes["Authenticate"] == outcomes["Put"]
+    assert "the disk is full" in str((await port.call("Status")).errors)
+    assert len((await port.call("MemberList")).members) == 3
+    paths = "/health", "/readyz", "/livez"
+    assert [(await page(port, path))[0] for path in paths] == [503, 503, 200]
+    health.set_state_problem(None)
+    await port.wait(1)
+    assert (await port.call("Put", key=b"a")).header.revision
+
+
+@pytest.mark.long
+async def test_a_waiter_at_a_node_that_cannot_apply_blocks_no_lock(autojump_clock, port, tmp_path):
+    """The waiter does not give up, and knows no other node. A session on the socket goes on."""
+    leader = await port.cluster.leader()
+    async with (
+        port_of(port.cluster, leader, tmp_path) as healthy,
+        port.port.api.leases.session(caller=DAEMON, timeout=5) as session,
+    ):
+        for lease, ttl in (1, 60), (2, 10), (3, 60):
+            await healthy.call("LeaseGrant", ID=lease, TTL=ttl)
+        await healthy.call("Lock", name=b"job", lease=1)
+        await port.begin("Lock", {"name": b"job", "lease": 2})
+        behind = await healthy.begin("Lock", {"name": b"job", "lease": 3})
+        port.host.node.core.health.set_state_problem("the disk is full", "disk-full")
+        await healthy.call("LeaseRevoke", ID=1)
+        for _ in range(11):
+            await port.begin("LeaseKeepAlive", {"ID": 2})
+            await healthy.wait(2)
+        assert behind.status == (0, "")
+        assert session.until_ms > (trio.current_time() + 10) * 1000
 
 
 async def test_a_removed_member_answers_no_read(autojump_clock, port):
