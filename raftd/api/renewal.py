@@ -38,9 +38,10 @@ class Renewal:
         self._boot_clock = boot_clock
         self._tick = tick
         self._outcome: Promise[tuple[float, KeepAliveResponse]] = Promise()
+        self._latest: Promise[KeepAliveResponse] | None = None
         self._failure = "the leader has not responded in time"
         self._pause = trio.CancelScope()
-        """Ends when there is an outcome, or when the next attempt is due."""
+        """Is cancelled when there is an outcome, or when the latest attempt has failed."""
 
     async def run(self, deadline: float) -> tuple[float, KeepAliveResponse]:
         """Return when the successful attempt was sent, by `boot_clock`, and the leader's response.
@@ -50,28 +51,32 @@ class Renewal:
         patience = PATIENCE_TICKS * self._tick
         while True:
             now, sent = trio.current_time(), self._boot_clock()
-            self._pause = pause = trio.CancelScope(deadline=min(deadline, now + patience))
-            attempt = self._send(min(ATTEMPT_TIMEOUT, max(0.0, deadline - now)))
-            attempt.when_done(partial(self._finished, sent, pause))
-            with pause:
-                await self._roles_changed.park()  # a new leader is asked immediately
+            attempt = self._latest = self._send(min(ATTEMPT_TIMEOUT, max(0.0, deadline - now)))
+            attempt.when_done(partial(self._finished, sent))
+            if not attempt.is_done:
+                await self._wait(min(deadline, now + patience))
+            if attempt.is_done:
+                await self._wait(min(deadline, trio.current_time() + self._tick / 2))
+            elif trio.current_time() >= now + patience:
+                patience *= 2
             if self._outcome.is_done:
                 return self._outcome.result()
             if trio.current_time() >= deadline:
                 raise NoQuorum(self._failure)
-            if pause.cancelled_caught and not attempt.is_done:
-                patience *= 2
 
-    def _finished(
-        self, sent: float, pause: trio.CancelScope, attempt: Promise[KeepAliveResponse]
-    ) -> None:
+    async def _wait(self, until: float) -> None:
+        """Also return when the leader changes, so that a new one is asked immediately."""
+        if not self._outcome.is_done:
+            with trio.move_on_at(until) as self._pause:
+                await self._roles_changed.park()
+
+    def _finished(self, sent: float, attempt: Promise[KeepAliveResponse]) -> None:
         error = attempt.error
-        if isinstance(error, NoQuorum | OutcomeUnknown | Busy):
-            self._failure = str(error)
-            pause.deadline = min(pause.deadline, trio.current_time() + self._tick / 2)
-            return
         if error is None:
             self._outcome.set((sent, attempt.result()))
+        elif isinstance(error, NoQuorum | OutcomeUnknown | Busy):
+            self._failure = str(error)
         else:
             self._outcome.fail(error)
-        self._pause.cancel()
+        if self._outcome.is_done or attempt is self._latest:
+            self._pause.cancel()

@@ -69,8 +69,8 @@ class Core:
     progressed: ParkingLot
     """Wakes tasks when entries are added, removed, committed or applied."""
     timings: Timings = field(default_factory=Timings)
-    started_at: float = field(default_factory=trio.current_time)
-    """In trio's seconds."""
+    started_at: float = field(default_factory=lambda: trio.current_time())  # noqa: PLW0108
+    """In trio's seconds. The function is looked up late, because the simulation replaces it."""
 
     @property
     def awaits_first_leader(self) -> bool:

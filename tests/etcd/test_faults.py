@@ -62,7 +62,8 @@ async def test_a_restarted_node_waits_for_its_first_leader(autojump_clock, tmp_p
         connected = trio.Event()
 
         async def hop(*ends):
-            await (connected.wait() if host.name in ends else trio.lowlevel.checkpoint())
+            if host.name in ends:
+                await connected.wait()
             await trio.sleep(0.001)
 
         cluster.network.weather.hop = hop
