@@ -50,11 +50,16 @@ class Caller(msgspec.Struct, frozen=True, dict=True):
     client: str = ""
     process: int = 0
     rights: Rights | None = None
+    entry_revision: int = 0
+    """The revision of the client's entry that gave it these rights, or 0 without an entry. From
+    feature level 4 on, its writes and keep-alives are refused once the entry has another one."""
 
     @classmethod
-    def remote(cls, client: str, process: int = 0, rights: Rights | None = None) -> Caller:
+    def remote(
+        cls, client: str, process: int = 0, rights: Rights | None = None, entry_revision: int = 0
+    ) -> Caller:
         assert client, "a remote client has a name"
-        return cls(NO_USER, client, process, rights)
+        return cls(NO_USER, client, process, rights, entry_revision)
 
     @classmethod
     def of(cls, owner: Owner) -> Caller:

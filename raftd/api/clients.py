@@ -16,6 +16,7 @@ from raftd.api.access import DAEMON, PREFIX, Action, Caller, check
 from raftd.api.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
 from raftd.api.endpoints import Endpoints
 from raftd.api.logins import Logins
+from raftd.api.outdated_members import outdated_members
 from raftd.api.publishing import LOOK_INTERVAL, TIMEOUT, set_key
 from raftd.api.rights import Rights
 from raftd.api.store import Store
@@ -24,6 +25,7 @@ from raftd.errors import CallFailed, Code, Invalid, Refused
 from raftd.node.node import Node
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Put, Txn
+from raftd.state_machine.kv.queries import Item
 
 MAX_CLIENT_BYTES = 32 << 10
 PAUSE = 0.05
@@ -62,7 +64,7 @@ class Clients:
         _validate_name(name)
         deadline, key = trio.current_time() + timeout, CLIENTS + name.encode()
         rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
-        others = clients_in(rows.items())
+        others = _clients_in(rows)
         before = others.pop(name, None)
         if before is not None and password is not None and client.rights() == Rights():
             client = replace(client, all=before.all, read=before.read, write=before.write)
@@ -71,13 +73,20 @@ class Clients:
             self._refuse_taken(client, others)
         client = _with_credentials(name, client, before, await self._hash(password))
         warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
-        same = (Compare(key, "value", "=", rows[key]),) if key in rows else ()
-        txn = Txn(same or (Compare(key, "version", "=", 0),), (Put(key, client.encode()),))
-        left = max(0.0, deadline - trio.current_time())
-        if (await self._store.txn(txn, caller=caller, timeout=left)).failed:
-            raise Refused(f'somebody else has just changed the client "{name}"; try again')
+        stored, value = rows.get(key), client.encode()
+        revision = stored.modified if stored else 0
+        # To write the same entry again would fail the client's writes that are under way.
+        if stored is None or stored.value != value:
+            txn = Txn((Compare(key, "modified", "=", revision),), (Put(key, value),))
+            left = max(0.0, deadline - trio.current_time())
+            done = await self._store.txn(txn, caller=caller, timeout=left)
+            if done.failed:
+                raise Refused(f'somebody else has just changed the client "{name}"; try again')
+            revision = done.revision
+        if stored is not None:
+            warnings += await outdated_members(self._node, name, revision, deadline)
         await _let_ports_look(deadline)
-        return client, key in rows, warnings
+        return client, stored is not None, warnings
 
     async def _hash(self, password: str | None) -> str | None:
         if not password:
@@ -100,17 +109,22 @@ class Clients:
         if port_tls.is_of_peers(client.certificates, self.peers_ca):
             raise Refused(f"this certificate is from the members' CA; {remedy}")
 
-    async def remove(self, name: str, *, caller: Caller, timeout: float) -> bool:
-        """Returns whether it was listed."""
+    async def remove(self, name: str, *, caller: Caller, timeout: float) -> tuple[bool, list[str]]:
+        """Returns whether it was listed, and warnings."""
         check(caller, Action.ADMINISTER)
         deadline = trio.current_time() + timeout
         done = await self._store.delete(CLIENTS + name.encode(), caller=caller, timeout=timeout)
+        warnings = (
+            await outdated_members(self._node, name, done.revision, deadline)
+            if done.existed
+            else []
+        )
         await _let_ports_look(deadline)
-        return done.existed
+        return done.existed, warnings
 
     async def listed(self, *, stale: bool, caller: Caller, timeout: float) -> dict[str, Client]:
         check(caller, Action.INSPECT)
-        return clients_in((await self._rows(CLIENTS, stale=stale, timeout=timeout)).items())
+        return _clients_in(await self._rows(CLIENTS, stale=stale, timeout=timeout))
 
     async def authorities(self, *, caller: Caller, timeout: float) -> dict[str, str]:
         """For each member, what signs the certificate of its port (PEM), or "" if it has none."""
@@ -125,20 +139,20 @@ class Clients:
 
     async def _ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
         stored = {}
-        for value in (await self._rows(PORTS, stale=stale, timeout=timeout)).values():
+        for item in (await self._rows(PORTS, stale=stale, timeout=timeout)).values():
             with suppress(ValueError, RecursionError):
-                port = msgspec.json.decode(value, type=Port)
+                port = msgspec.json.decode(item.value, type=Port)
                 stored[port.member] = port
         members = await self._endpoints.members(caller=DAEMON, timeout=timeout)
         return {each.name: stored.get(each.id) if each.urls else None for each in members}
 
-    async def _rows(self, prefix: bytes, *, stale: bool, timeout: float) -> dict[bytes, bytes]:
-        rows: dict[bytes, bytes] = {}
+    async def _rows(self, prefix: bytes, *, stale: bool, timeout: float) -> dict[bytes, Item]:
+        rows: dict[bytes, Item] = {}
         while True:
             page = await self._store.range(
                 prefix, after=max(rows, default=None), stale=stale, caller=DAEMON, timeout=timeout
             )
-            rows |= {item.key: item.value for item in page.items}
+            rows |= {item.key: item for item in page.items}
             if not page.more:
                 return rows
 
@@ -150,12 +164,12 @@ class Clients:
 
     async def follow(
         self,
-        tell: Callable[[dict[str, Client], bool], None],
+        tell: Callable[[dict[str, Client], dict[str, int], bool], None],
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Until cancelled, `tell` the list that this node has applied, and whether the node has
-        caught up since its start. This needs no quorum."""
+        """Until cancelled, `tell` the list that this node has applied, the revision of each entry,
+        and whether the node has caught up since its start. This needs no quorum."""
         caught_up, told = trio.Event(), None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._catch_up, caught_up)
@@ -166,7 +180,9 @@ class Clients:
                 except CallFailed:
                     rows, is_current = told[0] if told else {}, False
                 if (rows, is_current) != told:
-                    tell(clients_in(rows.items()), is_current)
+                    clients = _clients_in(rows)
+                    revisions = {name: rows[CLIENTS + name.encode()].modified for name in clients}
+                    tell(clients, revisions, is_current)
                 if told is None:
                     task_status.started()
                 told = rows, is_current
@@ -190,6 +206,10 @@ class Clients:
                 await set_key(self._store, key, msgspec.json.encode(port), stale=is_routine)
                 is_routine = True
             await trio.sleep(LOOK_INTERVAL if is_routine else _RETRY_INTERVAL)
+
+
+def _clients_in(rows: dict[bytes, Item]) -> dict[str, Client]:
+    return clients_in((key, item.value) for key, item in rows.items())
 
 
 async def _let_ports_look(deadline: float) -> None:

@@ -114,16 +114,22 @@ class Leases:
     ) -> dict[int, Held | str]:
         """Like `keep_alive`, with one message. A text says why that lease is lost."""
         deadline = trio.current_time() + timeout
-        return await self._keep_found(ids, await self._find_all(ids, caller, timeout), deadline)
+        found = await self._find_all(ids, caller, timeout)
+        return await self._keep_found(ids, found, caller, deadline)
 
     async def _keep_found(
-        self, ids: Sequence[int], found: Sequence[Lease], deadline: float
+        self, ids: Sequence[int], found: Sequence[Lease], caller: Caller, deadline: float
     ) -> dict[int, Held | str]:
         ttls_ms = {each.id: each.ttl_ms for each in found}
         gone = dict.fromkeys(ids, keeper.GONE)
         if not ttls_ms:
             return {**gone}
-        send = partial(self._node.leases.keep_alive, [*ttls_ms])
+        send = partial(
+            self._node.leases.keep_alive,
+            [*ttls_ms],
+            client=caller.client,
+            entry_revision=caller.entry_revision,
+        )
         shortest = tick(min(ttls_ms.values()))
         renewal = Renewal(self._node.core, send, self._keeper.boot_clock, shortest)
         sent, answer = await renewal.run(deadline)
@@ -282,7 +288,7 @@ class Leases:
         is_in_doubt = waiters.is_in_doubt(self._node, session)
         if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)
-        held = (await self._keep_found([lease], [found], deadline))[lease]
+        held = (await self._keep_found([lease], [found], caller, deadline))[lease]
         if isinstance(held, str):
             raise LeaseLost(lease, held)
         return held

@@ -2,6 +2,7 @@
 
 From feature level 2 on, a command goes there inside `OnBehalf` if that can make a difference.
 Before, a linearizable query asks the guards first, and the user's later commands wait behind it.
+From level 4 on, a remote client's command goes inside `OnBehalfOfClient`.
 """
 
 from __future__ import annotations
@@ -22,11 +23,14 @@ from raftd.state_machine import features
 from raftd.state_machine.kv import guards, queries
 from raftd.state_machine.kv.commands import (
     BaseCommand,
+    Declined,
     ForClient,
     LeaseGrant,
     OnBehalf,
+    OnBehalfOfClient,
     Put,
     Txn,
+    decode_result,
     encode,
 )
 
@@ -38,6 +42,11 @@ def refusal(code: str, reason: str) -> errors.CallFailed:
     if code == Code.NOT_PERMITTED:
         return errors.NotPermitted(reason)
     return errors.Refused(reason, code=code)
+
+
+def _came_after_upgrade(applied: bytes) -> bool:
+    result = decode_result(applied)
+    return isinstance(result, Declined) and result.code == Code.NOT_UPGRADED
 
 
 class Proposals:
@@ -68,15 +77,52 @@ class Proposals:
     def _send(
         self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
     ) -> Promise[bytes]:
-        level = command.feature_level
-        if caller.client or self._needs_wrapping(command, is_guarded):
+        if caller.client:
             assert isinstance(command, ForClient)
-            command = OnBehalf(command, DAEMON.uid, caller.client, limits_for(caller, command))
-        if level := max(level, command.feature_level):
-            reason = features.refusal(level, self._node.feature_level)
-            if reason is not None:
-                return Promise.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
+            return self._send_for_client(command, caller, timeout)
+        level = command.feature_level
+        if self._needs_wrapping(command, is_guarded):
+            assert isinstance(command, ForClient)
+            command = OnBehalf(command, DAEMON.uid)
+        return self._send_at(max(level, command.feature_level), command, caller, timeout)
+
+    def _send_at(
+        self, level: int, command: BaseCommand, caller: Caller, timeout: float
+    ) -> Promise[bytes]:
+        if level and (reason := features.refusal(level, self._node.feature_level)):
+            return Promise.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
         return self._node.propose(encode(command), uid=caller.uid, timeout=timeout)
+
+    def _send_for_client(
+        self, command: ForClient, caller: Caller, timeout: float
+    ) -> Promise[bytes]:
+        fields = command, DAEMON.uid, caller.client, limits_for(caller, command)
+        if self._node.feature_level >= OnBehalfOfClient.feature_level:
+            checked = OnBehalfOfClient(*fields, caller.entry_revision)
+            return self._node.propose(encode(checked), uid=caller.uid, timeout=timeout)
+        deadline = trio.current_time() + timeout
+        result: Promise[bytes] = Promise()
+
+        def applied(answer: Promise[bytes]) -> None:
+            if answer.error is None and _came_after_upgrade(answer.result()):
+                self._node.core.scheduler.in_task(
+                    self._send_again, command, caller, deadline, failures=(errors.CallFailed,)
+                ).when_done(result.follow)
+            else:
+                result.follow(answer)
+
+        level = max(command.feature_level, OnBehalf.feature_level)
+        self._send_at(level, OnBehalf(*fields), caller, timeout).when_done(applied)
+        return result
+
+    async def _send_again(self, command: ForClient, caller: Caller, deadline: float) -> bytes:
+        """Repeat a command that had no effect, because feature level 4 has overtaken it."""
+        with trio.move_on_at(deadline) as wait:
+            while self._node.feature_level < OnBehalfOfClient.feature_level:
+                await self._node.core.progressed.park()
+        if wait.cancelled_caught:
+            raise errors.Busy("this node is behind the leader; ask another node")
+        return await self._send_for_client(command, caller, deadline - trio.current_time())
 
     def _needs_wrapping(self, command: BaseCommand, is_guarded: bool) -> bool:
         """Whether a local user's command goes inside `OnBehalf`."""

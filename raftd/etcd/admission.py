@@ -2,6 +2,9 @@
 
 A call keeps the rights with which it began. So when a client's rights or certificate change, its
 connections are closed, and with them its watches and keep-alives. callers.py adds logins.
+
+This node may learn of such a change late. Each `Caller` therefore has the revision of its entry,
+which the leader checks for writes and keep-alives.
 """
 
 from __future__ import annotations
@@ -37,8 +40,11 @@ _UNLISTED = client_list.Client()
 class _List:
     """The clients as this node knows them, and what the port looks up about them."""
 
-    def __init__(self, clients: dict[str, client_list.Client], *, is_current: bool) -> None:
+    def __init__(
+        self, clients: dict[str, client_list.Client], revisions: dict[str, int], *, is_current: bool
+    ) -> None:
         self.clients = clients
+        self.revisions = revisions
         self.is_current = is_current
         self.names = {der: name for name, each in clients.items() for der in each.certificates}
         self.stamps = {name: each.stamp for name, each in clients.items() if each.password}
@@ -70,7 +76,7 @@ class Admission:
         self._data_dir = data_dir
         self._files = port_tls.read(settings, api.clients.peers_ca)
         self._own: OwnCertificate | None = None
-        self._list = _List({}, is_current=False)
+        self._list = _List({}, {}, is_current=False)
         self._tls: ClientTls | None = None
         self.caller_of = lru_cache(maxsize=256)(self._caller_of)
         self.caller_named = lru_cache(maxsize=256)(self._caller_named)
@@ -103,7 +109,7 @@ class Admission:
 
     def _caller_named(self, name: str, host: str) -> Caller:
         rights = self._list.clients[name].rights(is_current=self._list.is_current)
-        return Caller.remote(name, hash(host), rights)
+        return Caller.remote(name, hash(host), rights, self._list.revisions[name])
 
     def _caller_of(self, client: Client) -> Caller:
         if self.demands_login(client):
@@ -115,7 +121,8 @@ class Admission:
             sentence = 'the client "%s" at %s has no rights; list it with `raftctl clients add`'
             log.warning(sentence, client.name, client.host)
         rights = entry.rights(is_current=self._list.is_current)
-        return Caller.remote(client.name, hash(client.host), rights)
+        revision = self._list.revisions.get(client.name, 0)
+        return Caller.remote(client.name, hash(client.host), rights, revision)
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Returns when the port can open. Raises CredentialsError, StorageError."""
@@ -162,8 +169,10 @@ class Admission:
         if (warning := self._warning()) is not None:
             log.warning("%s", warning)
 
-    def _use_list(self, clients: dict[str, client_list.Client], is_current: bool) -> None:
-        old, new = self._list, _List(clients, is_current=is_current)
+    def _use_list(
+        self, clients: dict[str, client_list.Client], revisions: dict[str, int], is_current: bool
+    ) -> None:
+        old, new = self._list, _List(clients, revisions, is_current=is_current)
         self._list, self._tls = new, None
         self.caller_of.cache_clear()
         self.caller_named.cache_clear()

@@ -11,8 +11,9 @@ from contextlib import suppress
 from typing import TypeVar
 
 import trio
+from msgspec.structs import replace
 
-from raftd.api.access import Action, check
+from raftd.api.access import Action, Caller, check
 from raftd.api.answer import Answer
 from raftd.errors import (
     Busy,
@@ -132,7 +133,7 @@ async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item
     except (Invalid, NotPermitted, Refused):
         if is_made_here:  # the client never learns of it
             with suppress(CallFailed):
-                await call.api.leases.revoke(lease, caller=call.caller, timeout=call.timeout)
+                await call.api.leases.revoke(lease, caller=_cleaner(call), timeout=call.timeout)
         raise
 
 
@@ -189,7 +190,14 @@ def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
         (own,) = items_of(queued.decode(queued.promise.result()))
         has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
         exists = Condition(own.key, b"", "created", "=", own.created)
-        _transact(call, Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),)))
+        leave = Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),))
+        call.api.intervals.transact(leave, caller=_cleaner(call), timeout=call.port.timeout)
+
+
+def _cleaner(call: Call) -> Caller:
+    """Return the caller for undoing what the call has done. That must succeed even if the client's
+    entry has changed meanwhile, or its key would stay in the queue."""
+    return replace(call.caller, entry_revision=0)
 
 
 def _oldest(call: Call, name: bytes, revision: int = 0) -> Answer[Found]:

@@ -64,13 +64,17 @@ class ReadIndexResponse(msgspec.Struct, frozen=True, tag="read!"):
 
 
 class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?", omit_defaults=True):
-    """A node's clients still need these leases: the leader counts their time from now on. The last
-    two fields are as in a ReadIndexRequest."""
+    """A node's clients still need these leases: the leader counts their time from now on. `term`
+    and `saved_index` are as in a ReadIndexRequest."""
 
     ids: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_KEPT_ALIVE)]
     timeout_ms: Counter
     term: Counter = 0
     saved_index: Counter = 0
+    client: str = ""
+    entry_revision: Counter | None = None
+    """The leader refuses the request unless the entry of the remote `client` has this revision.
+    0: there is no entry to check. None: the sender has not applied feature level 4."""
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="alive!"):

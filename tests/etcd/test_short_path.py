@@ -223,7 +223,7 @@ async def test_a_waiting_get_ends_with_its_token(autojump_clock, tmp_path):
         door.isolate()
         get = await door.begin("Range", {"key": b"/app/k"}, headers=token)
         assert door.port.short._gets == 1
-        door.port.admission._use_list({}, is_current=True)
+        door.port.admission._use_list({}, {}, is_current=True)
         await door.wait()
         assert get.status == (14, callers._CHANGED.text)
         await door.wait(8)

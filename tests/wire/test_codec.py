@@ -99,7 +99,13 @@ messages = st.one_of(
     st.builds(client_messages.ForwardResponse, st.lists(blobs, max_size=3).map(tuple)),
     st.builds(client_messages.ReadIndexRequest, counters),
     st.builds(client_messages.ReadIndexResponse, st.none() | counters),
-    st.builds(client_messages.KeepAliveRequest, st.lists(counters).map(tuple), counters),
+    st.builds(
+        client_messages.KeepAliveRequest,
+        st.lists(counters).map(tuple),
+        counters,
+        client=texts,
+        entry_revision=st.none() | counters,
+    ),
     st.builds(
         client_messages.KeepAliveResponse,
         st.lists(counters).map(tuple),

@@ -24,8 +24,9 @@ from contextlib import suppress
 from typing import TypeVar
 
 import trio
+from msgspec.structs import replace
 
-from raftd.errors import CallFailed, NoQuorum
+from raftd.errors import CallFailed, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
@@ -36,9 +37,11 @@ from raftd.node.requests.writes import Writes
 from raftd.raft import raft as algorithm
 from raftd.raft.state import LEADER
 from raftd.scheduler.promise import Promise
-from raftd.state_machine.kv import commands, queries
+from raftd.state_machine import features
+from raftd.state_machine.kv import commands, guards, queries
 from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd
 from raftd.state_machine.kv.queries import Lease, LeasesFound
+from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import (
     AgeRequest,
     AgeResponse,
@@ -71,15 +74,24 @@ class Leases:
         self._times: LeaseTimes | None = None
         """`None` unless this node leads."""
 
-    def keep_alive(self, ids: Iterable[int], timeout: float) -> Promise[KeepAliveResponse]:
+    def keep_alive(
+        self, ids: Iterable[int], timeout: float, client: str = "", entry_revision: int = 0
+    ) -> Promise[KeepAliveResponse]:
         """Tell the leader that these leases are still needed. If this fails, nobody may rely on
-        them for longer than before."""
+        them for longer than before. It fails with Refused if the entry of the remote `client` no
+        longer has `entry_revision`."""
         witness = self._core.raft.witness()
         timeout_ms = int(timeout * 1000)
         request = KeepAliveRequest(tuple(ids), timeout_ms, witness.term, witness.saved_index)
+        if self._checks_clients:
+            request = replace(request, client=client, entry_revision=entry_revision)
         return at_known_leader(
             self._core, self._peers, request, self.handle_keep_alive, KeepAliveResponse, timeout
         )
+
+    @property
+    def _checks_clients(self) -> bool:
+        return context_of(self._core.machine).level >= features.RELEASE_0_4
 
     async def age_ms(self, lease: Lease, timeout: float) -> int:
         """How much of its TTL the leader has counted. Raises CallFailed."""
@@ -159,11 +171,13 @@ class Leases:
     async def _confirm(
         self, times: LeaseTimes, request: KeepAliveRequest, sender: str
     ) -> KeepAliveResponse:
+        read_index = await self._check_client(request, sender)
         times.renew(request.ids, trio.current_time())
         others = {id_ for id_ in request.ids if not times.is_alive(id_)}
         end_index = times.end_index(others)
         may_lag = self._state.promised_index > self._state.commit_index
-        read_index = await self._ask_majority(request, sender, needs_index=bool(others))
+        if read_index is None:
+            read_index = await self._ask_majority(request, sender, needs_index=bool(others))
         if not others:
             return KeepAliveResponse((), ())
         if may_lag:  # a follower may have told a client that its lease was revoked
@@ -179,6 +193,24 @@ class Leases:
         alive = (lease for lease in leases if not lease.closed)
         chosen = [(lease.id, lease.ttl_ms) for lease in alive if lease.id != lease.granted]
         return KeepAliveResponse(tuple(gone), tuple(closed), tuple(chosen))
+
+    async def _check_client(self, request: KeepAliveRequest, sender: str) -> int | None:
+        """Raise CallFailed unless the remote client, if there is one, still has the rights with
+        which it was admitted. Returns the read index if a majority was asked for this."""
+        if request.entry_revision is None and self._checks_clients:
+            found_leases = await self._find(request.ids)
+            if any(lease.client for lease in found_leases.leases):
+                # The sender repeats the request, with the revision once it has caught up.
+                raise NoQuorum(f"{sender} has not applied feature level 4 yet")
+        if not request.entry_revision:
+            return None
+        read_index = await self._ask_majority(request, sender, needs_index=True)
+        await self._applier.when_applied(read_index)
+        query = queries.encode(commands.Get(guards.entry_key(request.client)))
+        found = queries.decode_items(await self._reads.read(query, stale=True, timeout=_TIMEOUT))
+        if [item.modified for item in found.items] != [request.entry_revision]:
+            raise Refused(guards.OUTDATED, code=Code.UNAVAILABLE)
+        return read_index
 
     async def _ask_majority(
         self, request: KeepAliveRequest, sender: str, *, needs_index: bool

@@ -14,7 +14,7 @@ from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
-from raftd.state_machine.features import RELEASE_0_2, RELEASE_0_3
+from raftd.state_machine.features import RELEASE_0_2, RELEASE_0_3, RELEASE_0_4
 
 MAX_RANGE = 1000
 MAX_OPERATIONS = 1000
@@ -239,11 +239,22 @@ class OnBehalf(BaseCommand, frozen=True, tag=21):
     limits: tuple[bytes, ...] | None = None
 
 
+class OnBehalfOfClient(OnBehalf, frozen=True, tag=40):
+    """An `OnBehalf` that is refused unless the entry of `client` still has `entry_revision`.
+
+    The node that admitted the client may have an outdated list. From this feature level on, a
+    remote client's command must have this form."""
+
+    feature_level: ClassVar[int] = RELEASE_0_4
+    entry_revision: Number = 0
+    """0: the client's rights do not come from an entry."""
+
+
 Change = Put | Delete | DeletePrefix
 Read = Get | Range
 Operation = Change | Read | Txn
 LeaseCommand = LeaseGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose
-Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf
+Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf | OnBehalfOfClient
 ForClient = (
     Put
     | Delete

@@ -3,6 +3,8 @@
 They may not put a key with such a lease, change or delete the key of such a lock, or get ahead in
 the queue of any lock. This is decided while a command is applied, so nothing can come between the
 check and the change. Before feature level 2, only the query `Vet` can ask, in advance.
+
+`check_entry` refuses remote clients that a node has admitted by an outdated list.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from raftd.state_machine.kv.commands import (
     LeaseClose,
     LeaseRevoke,
     OnBehalf,
+    OnBehalfOfClient,
     Put,
     Remove,
     Txn,
@@ -29,7 +32,8 @@ from raftd.state_machine.kv.commands import (
 from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.queries import Vet, Vetted
-from raftd.state_machine.kv.schema import bounds
+from raftd.state_machine.kv.schema import bounds, revision_of
+from raftd.workloads.keys import CLIENTS
 
 _MAY_BE_FOR_LOCK = re.compile(rb"/[1-9a-f][0-9a-f]{0,15}\Z").search
 _LOCK_KEYS = """
@@ -38,6 +42,7 @@ CROSS JOIN leases ON leases.id = lease WHERE lease != 0
 AND substr(key, -length(printf('/%x', lease))) = CAST(printf('/%x', lease) AS BLOB) ORDER BY key
 """
 _WHOSE = "root or the daemon's own user: use sudo"
+OUTDATED = "the credentials or the rights of this client have changed"
 
 
 def concern(command: BaseCommand) -> bool:
@@ -78,6 +83,24 @@ def check(
     ).fetchall():
         if _is_administrators(uid, node, daemon_uid):
             raise TooMuch(Code.NOT_PERMITTED, f"the key {_shown(key)} is for a lock of {_WHOSE}")
+
+
+def entry_key(client: str) -> bytes:
+    """Return the key that has the credentials and rights of a remote client."""
+    return f"{CLIENTS}{client}".encode()
+
+
+def check_entry(cursor: sqlite3.Cursor, wanted: OnBehalf, feature_level: int) -> None:
+    """Raise TooMuch if the remote client's entry has changed since a node looked up its rights."""
+    if not isinstance(wanted, OnBehalfOfClient):
+        if feature_level >= OnBehalfOfClient.feature_level:
+            reason = "the node that sent this command has not applied feature level 4 yet"
+            raise TooMuch(Code.NOT_UPGRADED, reason)
+    elif wanted.entry_revision:
+        statement = "SELECT event FROM items WHERE key = ?"
+        row = cursor.execute(statement, (entry_key(wanted.client),)).fetchone()
+        if row is None or revision_of(row[0]) != wanted.entry_revision:
+            raise TooMuch(Code.UNAVAILABLE, OUTDATED)
 
 
 def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:

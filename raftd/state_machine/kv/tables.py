@@ -165,14 +165,20 @@ class KeyValueTables:
             # Not the error's text, because it depends on the version of msgspec.
             return Invalid("this is not a command of the key-value store")
         if isinstance(command, OnBehalf):
-            return self._on_behalf(cursor, entry, command)
+            try:
+                return self._on_behalf(cursor, entry, command)
+            except TooMuch as error:
+                return Declined(str(error), error.code)
         try:
             return self._do(cursor, entry, command)
         except TooMuch as error:
             return Refused(str(error))
 
     def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
+        """Raises TooMuch."""
         command, guard = wanted.command, None
+        if wanted.client:
+            guards.check_entry(cursor, wanted, entry.feature_level)
         if wanted.client and _is_plain_put(command):
             entry = msgspec.structs.replace(entry, node=writers.stored(entry.node, wanted.client))
             return Changed(entry.index, self._changes.put(cursor, entry, 0, command))
@@ -181,16 +187,13 @@ class KeyValueTables:
         is_daemons = guard is None and entry.uid != writers.ROOT
         if wanted.client or (is_daemons and isinstance(command, LeaseGrant)):
             entry = msgspec.structs.replace(entry, node=writers.stored(entry.node, wanted.client))
-        try:
-            if isinstance(command, Txn):
-                return transactions.run(cursor, entry, command, self._changes, guard, MAX_LOCK_KEYS)
-            if isinstance(command, Transaction):
-                return transacting.run(cursor, entry, command, self._changes, guard)
-            if guard is not None:
-                guard(command)
-            return self._do(cursor, entry, command)
-        except TooMuch as error:
-            return Declined(str(error), error.code)
+        if isinstance(command, Txn):
+            return transactions.run(cursor, entry, command, self._changes, guard, MAX_LOCK_KEYS)
+        if isinstance(command, Transaction):
+            return transacting.run(cursor, entry, command, self._changes, guard)
+        if guard is not None:
+            guard(command)
+        return self._do(cursor, entry, command)
 
     def _do(
         self,

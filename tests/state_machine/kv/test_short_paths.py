@@ -13,7 +13,7 @@ from raftd.state_machine.kv.commands import (
     Condition,
     LeaseClose,
     LeaseGrant,
-    OnBehalf,
+    OnBehalfOfClient,
     Put,
     Remove,
     Select,
@@ -71,14 +71,14 @@ def requests(dice, store):
     yield ROOT, Put(b"lock/1", b"", ROOTS)
     yield ROOT, Put(b"raftd/a", b"")
     for lease in (CLIENTS, CLOSED):
-        yield NO_USER, OnBehalf(LeaseGrant(60_000, lease), ROOT, "app")
+        yield NO_USER, OnBehalfOfClient(LeaseGrant(60_000, lease), ROOT, "app")
     yield ROOT, LeaseClose(CLOSED, "for the test")
     for _ in range(1000):
         lease = dice.choice([0, 0, 0, ROOTS, CLIENTS, CLOSED, MISSING])
         put = Put(key_of(dice), dice.randbytes(2), lease)
         command = put if dice.random() < 0.3 else transaction(dice, store)
         uid, client = mostly(dice, (NO_USER, "app"), (NO_USER, "other"), (1000, ""), (ROOT, ""))
-        yield uid, OnBehalf(command, ROOT, client, dice.choice([None, ()]))
+        yield uid, OnBehalfOfClient(command, ROOT, client, dice.choice([None, ()]))
 
 
 def counted(function, counts):
