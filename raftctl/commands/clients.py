@@ -193,15 +193,20 @@ def _certificates_in(file: str) -> str:
 def remove(session: Session, /, name: str) -> None:
     """Lock a client out, and end its connections and tokens.
 
-    Its leases expire, and its other keys stay. A node that is cut off from the leader serves it old
-    data until the node catches up.
+    Its leases expire, and its other keys stay. Once this command has returned, no node accepts its
+    writes or keep-alives. During an upgrade to 0.4.0, a warning lists the members that still may. A
+    node that is cut off from the leader serves it old data until the node catches up.
     """
     parameters = {"name": name, "timeout_ms": session.timeout_ms}
-    if not session.call(f"{NODE}.RemoveClient", parameters, changes=True)["existed"]:
+    answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)
+    if not answer["existed"]:
         sentence = f'there is no client "{name}": `raftctl clients` lists them'
         raise Failure(sentence, ExitCode.NOT_FOUND)
+    warnings = answer.get("warnings", [])  # a node of 0.3.0 has none
+    for warning in warnings:
+        _warn(warning)
     if session.json:
-        session.printer.json({"name": name, "removed": True})
+        session.printer.json({"name": name, "removed": True, "warnings": warnings})
     else:
         session.printer.lines([f"removed {clean(name)}"])
 

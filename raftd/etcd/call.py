@@ -106,12 +106,6 @@ class Call(ABC):
             self.api.metrics.requests[self.PROTOCOL][status.RESULTS[outcome.code]] += 1
         self._end(outcome)
 
-    def end_if_stuck(self) -> None:
-        """A call that waits for changes would wait for ever at a node that cannot apply."""
-        if self.method.follows and (reason := self.api.endpoints.why_stuck):
-            self.is_sent_away = True
-            self.end(Status(Grpc.UNAVAILABLE, f"raftd: {reason}"))
-
     # ---- the beginning
 
     @property
@@ -140,9 +134,6 @@ class Call(ABC):
         self.end(status.NOT_CAPABLE if self.api.endpoints.leader else status.NO_LEADER)
 
     def _begin(self) -> None:
-        self.end_if_stuck()
-        if self.is_sent_away:
-            return
         if self.needs_leader and self.api.endpoints.leader is None:
             self.end(status.NO_LEADER)
         elif self.method.kind is Kind.STREAM:

@@ -21,7 +21,7 @@ class Kind(Enum):
 
 
 class Method(msgspec.Struct, frozen=True):
-    """`paths` are those for JSON, after /v3/. A method that `follows` waits for changes of keys."""
+    """`paths` are those for JSON, after /v3/."""
 
     name: str
     paths: str
@@ -30,4 +30,3 @@ class Method(msgspec.Struct, frozen=True):
     kind: Kind = Kind.TASK
     needs_store: bool = True
     writes: bool = False
-    follows: bool = False

@@ -48,7 +48,7 @@ METHODS = (
     ),
     Method("KV/Txn", "kv/txn", pb.TxnRequest, kv.txn, Kind.QUICK, writes=True),
     Method("KV/Compact", "kv/compaction", pb.CompactionRequest, kv.compact),
-    Method("Watch/Watch", "watch", pb.WatchRequest, watch, Kind.STREAM, follows=True),
+    Method("Watch/Watch", "watch", pb.WatchRequest, watch, Kind.STREAM),
     Method("Lease/LeaseGrant", "lease/grant", pb.LeaseGrantRequest, leases.grant),
     Method("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", pb.Lease, leases.revoke),
     Method("Lease/LeaseKeepAlive", "lease/keepalive", pb.Lease, leases.keep_alive, Kind.STREAM),
@@ -59,7 +59,7 @@ METHODS = (
         leases.time_to_live,
     ),
     Method("Lease/LeaseLeases", "lease/leases kv/lease/leases", pb.Empty, leases.list_leases),
-    Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock, follows=True),
+    Method("Lock/Lock", "lock/lock", pb.LockRequest, locks.lock),
     Method("Lock/Unlock", "lock/unlock", pb.UnlockRequest, locks.unlock),
     Method(
         "Election/Campaign",
@@ -67,7 +67,6 @@ METHODS = (
         pb.CampaignRequest,
         locks.campaign,
         writes=True,
-        follows=True,
     ),
     Method(
         "Election/Proclaim", "election/proclaim", pb.ProclaimRequest, locks.proclaim, writes=True
@@ -79,7 +78,6 @@ METHODS = (
         pb.LeaderRequest,
         locks.observe,
         Kind.RESPONSES,
-        follows=True,
     ),
     Method("Election/Resign", "election/resign", pb.ResignRequest, locks.resign),
     Method("Cluster/MemberList", "cluster/member/list", pb.Empty, cluster.member_list),

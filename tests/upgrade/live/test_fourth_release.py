@@ -10,7 +10,7 @@ from tests.upgrade.elections import despite_elections
 from tests.upgrade.fencing import Fencing, now
 from tests.upgrade.live.checks import wait_until_equal
 from tests.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
-from tests.upgrade.releases import CURRENT, FOURTH, NOT_NOW, raftctl
+from tests.upgrade.releases import CURRENT, FOURTH, NOT_NOW, attempt, raftctl
 from tests.upgrade.scenarios import cluster_of, wait_for_level
 
 
@@ -47,6 +47,19 @@ def test_passwords_and_tokens_work_during_and_after_the_upgrade():
                 lambda: login.outcome("Range", key=b"/login/first") == passwords.INVALID_TOKEN,
                 "the new password revokes the token of 0.3.0",
             )
+
+
+def test_a_mixed_cluster_lists_the_members_that_still_admit_a_removed_client():
+    with cluster_of(FOURTH, 3).start() as cluster:
+        first, _, third = cluster
+        restart(cluster, first, CURRENT)
+        raftctl(CURRENT, first, "clients add app --all", repeat_on=NOT_NOW)
+        third.stop()
+        cluster.wait_until_writable(first)
+        removal = attempt(CURRENT, first, "-m", "raftctl", "-o", "json", "clients", "remove", "app")
+        (warning,) = json.loads(removal.stdout)["warnings"]
+        assert "node3. Until they apply it" in warning
+        assert warning in removal.stderr
 
 
 def records(node, prefix):
