@@ -24,7 +24,7 @@ from raftd.api.watches import READ_TIMEOUT, Watch, Watches, reader_of
 from raftd.errors import Code
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Floor
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.promise import Promise, Recipient
 from raftd.state_machine import features
 from raftd.state_machine.kv import compaction, transacting
 from raftd.state_machine.kv.commands import (
@@ -43,6 +43,8 @@ from raftd.state_machine.kv.commands import (
 from raftd.state_machine.kv.intervals import HIDDEN, common_prefix
 from raftd.state_machine.kv.queries import (
     Found,
+    Listed,
+    Measured,
     Recall,
     Recalled,
     Rows,
@@ -88,6 +90,34 @@ class Intervals:
         # The revision may come from a node that is ahead. Only the leader knows what is future.
         stale = stale and select.revision <= self.revision
         return read(select, decode_answer, stale=stale, caller=caller, timeout=timeout)
+
+    async def read_listed(
+        self,
+        found: Found,
+        positions: slice,
+        *,
+        size_only: bool = False,
+        caller: Caller,
+        timeout: float,
+        recipient: Recipient | None = None,
+    ) -> Found | Measured:
+        """Return the items at the first of these `positions` in the listing of a large result, or
+        only their size. The read waits until `recipient` has room. The caller's rights were
+        checked when `found` was read.
+
+        Raises Trimmed if a listed version has left the history meanwhile."""
+        listing = found.listing
+        assert listing is not None
+        listed = Listed(tuple(listing.events[positions]), listing.keys_only, size_only)
+        answer = await self._node.read(
+            encode(Recall(False, (), listed)),
+            stale=True,
+            timeout=timeout,
+            reader=caller.reader,
+            floor=Floor(found.revision, recipient=recipient),
+        )
+        page: Found | Measured = decode_answer(answer)
+        return page
 
     def get_several(
         self, keys: tuple[bytes, ...], *, caller: Caller, timeout: float

@@ -48,6 +48,8 @@ class Call(ABC):
     PROTOCOL: ClassVar[str]
     HAS_LEADER: ClassVar[bytes]
     """The header with which a client asks for an error while there is no leader."""
+    MAX_RESPONSE_BYTES: ClassVar[int | None]
+    """None if a response has no limit, and can begin before its length is known."""
     deadline = math.inf
     size = 0
     """Of the request."""
@@ -86,6 +88,11 @@ class Call(ABC):
     @abstractmethod
     def nest(kind: Message, field: str, inner: Pieces) -> Pieces:
         """An encoded message of this kind that has nothing but `inner` in this field."""
+
+    @abstractmethod
+    def begin_response(self, size: int) -> None:
+        """Begin the only response. The caller sends its bytes through `exchange`, then calls `end`.
+        `size` must be exact unless MAX_RESPONSE_BYTES is None."""
 
     @abstractmethod
     def _next_request(self) -> tuple[Message, int] | None:

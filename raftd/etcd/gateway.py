@@ -22,6 +22,7 @@ from raftd.http.output import Pieces
 JSON: Headers = ((b"content-type", b"application/json"),)
 _LONGEST_START = 64
 """Of a message with one repeated field, up to its bracket."""
+_ONE_RESPONSE = frozenset({Kind.QUICK, Kind.TASK})
 _HTTP = {
     Grpc.UNKNOWN: HTTPStatus.INTERNAL_SERVER_ERROR,
     Grpc.INVALID_ARGUMENT: HTTPStatus.BAD_REQUEST,
@@ -40,6 +41,7 @@ _HTTP = {
 class JsonCall(Call):
     PROTOCOL = "json"
     HAS_LEADER = b"grpc-metadata-hasleader"
+    MAX_RESPONSE_BYTES = None
 
     @staticmethod
     def encode(message: Message) -> bytes:
@@ -90,6 +92,9 @@ class JsonCall(Call):
             return None
         return from_json(self.method.request, value), end
 
+    def begin_response(self, size: int) -> None:
+        self.exchange.begin(200, JSON)
+
     def _respond(self, encoded: Pieces) -> bool:
         return self.exchange.respond(200, JSON, encoded)
 
@@ -103,15 +108,17 @@ class JsonCall(Call):
         if outcome.code:
             http = _HTTP[outcome.code]
             body = msgspec.json.encode(self._error(outcome, http)) + b"\n"
-        if self.exchange.has_begun:
+        if not self.exchange.has_begun:
+            self.exchange.respond(http, JSON, body)
+        elif outcome.code and self.method.kind in _ONE_RESPONSE:
+            self.exchange.abort()  # the client has status 200 and a part of the response
+        else:
             self.exchange.send(body)
             self.exchange.end()
-        else:
-            self.exchange.respond(http, JSON, body)
 
     def _error(self, outcome: Status, http: HTTPStatus) -> object:
         error = {"code": outcome.code, "message": outcome.text}
-        if self.method.kind in {Kind.QUICK, Kind.TASK}:
+        if self.method.kind in _ONE_RESPONSE:
             return {"error": outcome.text, **error}
         older = {"grpc_code": outcome.code, "http_code": http, "http_status": http.phrase}
         return {"error": older | error}

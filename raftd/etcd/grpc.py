@@ -35,6 +35,7 @@ _COMPRESSED = Status(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; t
 class GrpcCall(Call):
     PROTOCOL = "grpc"
     HAS_LEADER = b"hasleader"
+    MAX_RESPONSE_BYTES = 2**31 - 1  # protobuf's limit for a message
 
     @staticmethod
     def encode(message: Message) -> bytes:
@@ -79,6 +80,10 @@ class GrpcCall(Call):
         else:
             self.exchange.respond_briefly(_HEADERS, _PREFIX.pack(0, size) + encoded, _OK)
             self.api.metrics.requests[self.PROTOCOL][OK] += 1
+
+    def begin_response(self, size: int) -> None:
+        self.exchange.begin(200, _HEADERS)
+        self.exchange.send(_PREFIX.pack(0, size))
 
     def _respond(self, encoded: Pieces) -> bool:
         return self.exchange.respond(200, _HEADERS, _framed(encoded), _OK)

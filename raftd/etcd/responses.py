@@ -1,23 +1,23 @@
 """Results of the store as responses of the KV service: `reply` and `reply_txn`.
 
-A small response is one message of protobuf. A large one is encoded page by page, in turns with
-other calls, and each page of the result is freed meanwhile. So it is in memory only once.
+A small response is one message of protobuf. One with many items is encoded page by page, in turns
+with other calls. If the store has returned listings instead of items, streaming.py sends it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from itertools import chain
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
+from raftd.etcd import streaming
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure
+from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.output import Pieces
 from raftd.state_machine.kv.commands import Assign, Remove, Select, Transaction
 from raftd.state_machine.kv.packing import PAGE_BYTES
-from raftd.state_machine.kv.queries import Found, Item, Transacted
+from raftd.state_machine.kv.queries import Found, Item, Listing, Transacted
 
 _FEW_ITEMS = 1000
 _ITEM_BYTES = 100
@@ -37,20 +37,22 @@ class _Form(NamedTuple):
 def reply(call: Call, operation: type, found: Found) -> None:
     form = _FORMS[operation]
     if _is_large(found):
-        call.spawn(partial(_reply_large, call, found, partial(_pieces, call, form, found)))
+        make = partial(_pieces, call, form, found)
+        call.spawn(partial(_reply_large, call, found, make, has_written=operation is not Select))
     else:
         _reply_small(call, found, _fill(form.kind(), form, found))
 
 
 def reply_txn(wanted: Transaction, call: Call, done: Transacted) -> None:
     if _is_large(done):
-        call.spawn(partial(_reply_large, call, done, partial(_txn_pieces, call, wanted, done)))
+        make = partial(_txn_pieces, call, wanted, done)
+        call.spawn(partial(_reply_large, call, done, make, has_written=_has_written(wanted, done)))
     else:
         _reply_small(call, done, _fill_txn(pb.TxnResponse(), wanted, done))
 
 
 def items_of(result: Found | Transacted) -> Sequence[Item]:
-    """Without those that are packed."""
+    """Without those that are only listed."""
     if isinstance(result, Found):
         return result.items
     return [item for each in result.results for item in items_of(each)]
@@ -58,8 +60,21 @@ def items_of(result: Found | Transacted) -> Sequence[Item]:
 
 def _is_large(result: Found | Transacted) -> bool:
     if isinstance(result, Found):
-        return result.rest is not None or len(result.items) > _FEW_ITEMS
+        return result.listing is not None or len(result.items) > _FEW_ITEMS
     return any(map(_is_large, result.results)) or len(items_of(result)) > _FEW_ITEMS
+
+
+def _listings(result: Found | Transacted) -> list[Listing]:
+    if isinstance(result, Found):
+        return [result.listing] if result.listing else []
+    return [listing for each in result.results for listing in _listings(each)]
+
+
+def _has_written(operation: object, result: Found | Transacted) -> bool:
+    if isinstance(result, Found):
+        return not isinstance(operation, Select) and result.count > 0
+    assert isinstance(operation, Transaction)
+    return any(_has_written(*each) for each in _branch(operation, result))
 
 
 def _branch(wanted: Transaction, done: Transacted) -> Iterator[tuple[object, Found | Transacted]]:
@@ -97,27 +112,57 @@ def _fill_txn(response: Message, wanted: Transaction, done: Transacted) -> Messa
 
 
 async def _reply_large(
-    call: Call, result: Found | Transacted, make: Callable[[Message], Awaitable[Pieces]]
+    call: Call,
+    result: Found | Transacted,
+    make: Callable[[Message], Awaitable[Pieces]],
+    *,
+    has_written: bool,
 ) -> None:
+    header = pb.HeaderResponse(header=call.port.header(result.revision)).header
+    try:
+        if listings := _listings(result):
+            streaming.hold(call, listings)
+            await streaming.send(call, await make(header))
+        else:
+            await _reply_from_memory(call, partial(make, header))
+    except Failure as error:
+        if not has_written:
+            raise
+        # Any other code would tell the client that nothing has changed.
+        text = f"raftd: the request was done as revision {result.revision}, but its response failed"
+        reason = error.status.text.removeprefix("raftd: ")
+        raise Failure(Status(Grpc.UNAVAILABLE, f"{text}: {reason}")) from None
+
+
+async def _reply_from_memory(call: Call, make: Callable[[], Awaitable[Pieces]]) -> None:
     """Only one is made at a time: of several half ones, none might get enough memory."""
     try:
         async with call.port.encoding:
-            pieces = await make(pb.HeaderResponse(header=call.port.header(result.revision)).header)
+            pieces = await make()
     finally:
         call.exchange.unreserve()
     call.reply_encoded(*pieces)
 
 
 async def _pieces(call: Call, form: _Form, found: Found, header: Message) -> Pieces:
+    form.fill_counts(head := form.kind(header=header), found)
+    encode = partial(_encode_page, call, form)
+    if found.listing is not None:
+        deferred = streaming.Deferred(call, call.encode(head), found, encode)
+        await deferred.measure()
+        return [cast("bytes", deferred)]
     pages: list[Pieces] = []
     for items in _pages(found):
-        form.fill_items(page := form.kind(), items)
-        pages.append([call.encode(page)])
+        pages.append([encode(items)])
         if not call.exchange.reserve(size := len(pages[-1][0])):
             raise Failure(call.no_memory_for(call.exchange.unsent + size))
         await call.turn(_CALLS_OF_PAGE)
-    form.fill_counts(head := form.kind(header=header), found)
     return _after(call, head, pages)
+
+
+def _encode_page(call: Call, form: _Form, items: Sequence[Item]) -> bytes:
+    form.fill_items(page := form.kind(), items)
+    return call.encode(page)
 
 
 async def _txn_pieces(call: Call, wanted: Transaction, done: Transacted, header: Message) -> Pieces:
@@ -146,7 +191,7 @@ def _after(call: Call, head: Message, parts: list[Pieces]) -> Pieces:
 def _pages(found: Found) -> Iterator[list[Item]]:
     page: list[Item] = []
     size = 0
-    for item in chain(found.items, found.rest.drain() if found.rest else ()):
+    for item in found.items:
         page.append(item)
         size += len(item.key) + len(item.value) + _ITEM_BYTES
         if size >= PAGE_BYTES:

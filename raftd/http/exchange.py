@@ -2,7 +2,7 @@
 
 A listener calls its handler with each exchange when the headers have arrived. The body may come
 later. The handler must not block; it answers, at once or later, with `respond`, or with `begin`,
-`send` and `end`. These do nothing after the response has ended or the client has gone.
+`send` and `end` or `abort`. These do nothing after the response has ended or the client has gone.
 """
 
 from __future__ import annotations
@@ -150,6 +150,12 @@ class Exchange(ABC):
             self.is_gone = True
             self._end(trailers)
 
+    def abort(self) -> None:
+        """Abort a response that has begun, so that the client sees that it is incomplete."""
+        if not self.is_gone:
+            self.is_gone = True
+            self._abort()
+
     @property
     def has_room(self) -> bool:
         if self.is_gone or self.unsent >= ROOM_BYTES:
@@ -184,6 +190,9 @@ class Exchange(ABC):
 
     @abstractmethod
     def _end(self, trailers: Headers) -> None: ...
+
+    @abstractmethod
+    def _abort(self) -> None: ...
 
     # ---- for the connection
 

@@ -49,6 +49,9 @@ class _Exchange(Exchange):
     def _end(self, trailers: Headers) -> None:
         self.session.send(h11.EndOfMessage())
 
+    def _abort(self) -> None:
+        self.connection.scheduler.soon(self.connection.close)
+
 
 class Http1:
     def __init__(self, connection: Connection) -> None:

@@ -75,6 +75,10 @@ class Stream(Exchange):
         self.trailers = trailers
         self._send([])
 
+    def _abort(self) -> None:
+        nghttp2.submit_rst_stream(self.session.pointer, 0, self.id, nghttp2.INTERNAL_ERROR)
+        self.connection.flush_soon()
+
     def close(self) -> None:
         self.output, self.brief = _NO_OUTPUT, b""
         super().close()

@@ -113,10 +113,12 @@ async def test_a_request_of_etcds_size_needs_the_level(autojump_clock, tmp_path)
 async def test_results_that_cannot_be_read_are_never_a_short_list(
     autojump_clock, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(selecting, "MAX_BYTES", 100)
+    monkeypatch.setattr(selecting, "PLAIN_BYTES", 0)
+    monkeypatch.setattr(selecting, "MAX_KEYS", 1)
     async with following(tmp_path) as (api, _):
-        assert await code_of(do(api, Assign(b"k", b""), Select(b"k"))) == Code.OUTCOME_UNKNOWN
-        assert await code_of(do(api, Remove(b"x"), Select(b"k"))) == Code.READS_TOO_MUCH
+        reads = Select(b"k"), Select(b"k")
+        assert await code_of(do(api, Assign(b"k", b""), *reads)) == Code.OUTCOME_UNKNOWN
+        assert await code_of(do(api, Remove(b"x"), *reads)) == Code.READS_TOO_MUCH
 
 
 async def test_roots_lock_is_guarded(autojump_clock, tmp_path):

@@ -14,7 +14,7 @@ import pytest
 from tests.clients import moving
 from tests.clients.kubernetes import PATIENCE, VERSION, api_server, program
 from tests.clients.programs import real_etcd
-from tests.etcd.clients import raftctl, url_of, with_ports
+from tests.etcd.clients import b64, raftctl, url_of, with_ports
 from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until
@@ -94,6 +94,26 @@ def test_the_largest_config_map(kube):
     made = kube.create(path, "big", data={"k": "x" * 2**20})
     kube.call("PUT", f"{path}/big", made | {"data": data})
     assert [each["data"] for each in kube.call("GET", path)["items"]] == [data]
+
+
+def test_it_starts_with_a_list_of_over_64_mib(tmp_path):
+    """To fill its watch cache, it asks for 10,000 objects at a time, whatever their size. It is
+    not ready until it has all secrets."""
+    path, data = "/api/v1/namespaces/default/secrets", {"k": b64(bytes(10**6))}
+    names = [f"n{number:02}" for number in range(70)]
+    options = "--watch-cache-sizes=secrets#100", "--etcd-compaction-interval=5m"
+    for name in "first", "second":
+        (tmp_path / name).mkdir()
+    with with_ports(Cluster(1, limits={})) as cluster:
+        urls = [*map(url_of, cluster.start())]
+        with api_server(tmp_path / "first", urls, *options) as kube:
+            for name in names:
+                kube.create(path, name, data=data)
+        with api_server(tmp_path / "second", urls, *options) as kube:
+            cluster.kill_all()  # so the list comes from the cache
+            items = kube.call("GET", f"{path}?resourceVersion=0")["items"]
+    assert [each["metadata"]["name"] for each in items] == names
+    assert all(each["data"] == data for each in items)
 
 
 def test_events_expire_and_compaction_leaves_the_history_of_raftd(kube, cluster):

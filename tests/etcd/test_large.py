@@ -7,7 +7,7 @@ import pytest
 
 from raftd.etcd.json_form import from_json
 from raftd.etcd.messages import pb
-from raftd.state_machine.kv import commands, history, packing, selecting
+from raftd.state_machine.kv import commands, history, listings, packing, selecting
 from tests.etcd.clients import BY_NAME, b64, response_of
 
 ALL = {"key": b"\0", "range_end": b"\0"}
@@ -17,7 +17,12 @@ def pack_everything(patches, dice):
     plain, page = dice.choice([0, 300, 2000]), dice.choice([1, 400, 10_000])
     for module in (selecting, history):
         patches.setattr(module, "PLAIN_BYTES", plain)
-    for module in (packing.__name__, "raftd.etcd.responses", "raftd.etcd.events"):
+    for module in (
+        packing.__name__,
+        listings.__name__,
+        "raftd.etcd.responses",
+        "raftd.etcd.events",
+    ):
         patches.setattr(f"{module}.PAGE_BYTES", page)
 
 
@@ -36,6 +41,7 @@ def reads(dice, depth=0):
         branch = [reads(dice, depth + 1) for _ in range(dice.randrange(4))]
         return {"request_txn": {"success": branch}}
     options = {"limit": dice.randrange(20), "keys_only": dice.random() < 0.2}
+    options |= {"sort_order": dice.randrange(3), "sort_target": dice.randrange(5)}
     return {"request_range": {"key": b"%d" % dice.randrange(12), "range_end": b"9", **options}}
 
 
@@ -45,7 +51,7 @@ async def fill(port, dice, count=20):
     return (await port.call("Txn", success=puts)).header.revision
 
 
-async def test_a_packed_answer_equals_a_plain_one(autojump_clock, port, monkeypatch):
+async def test_a_streamed_response_equals_a_plain_one(autojump_clock, port, monkeypatch):
     dice = Random(1)
     await fill(port, dice)
     for _ in range(6):
@@ -61,6 +67,22 @@ async def test_a_packed_answer_equals_a_plain_one(autojump_clock, port, monkeypa
 def _without_headers(response):
     """The revision grows also while no key changes."""
     return [line for line in str(response).splitlines() if not line.strip().startswith("revision")]
+
+
+async def test_previous_values_of_puts_are_streamed(autojump_clock, port, monkeypatch):
+    await fill(port, Random(4), count=3)
+    monkeypatch.setattr(selecting, "PLAIN_BYTES", 0)
+    puts = [
+        {"request_put": {"key": key, "ignore_value": True, "prev_kv": True}} for key in (b"0", b"2")
+    ]
+    before = (await port.call("Range", **ALL)).kvs
+    stream = port.streams.request("/v3/kv/txn", json.dumps({"success": puts}, default=b64).encode())
+    await port.wait(1)
+    as_json = from_json(pb.TxnResponse, json.loads(port.streams.bodies[stream]))
+    assert [each.response_put.prev_kv for each in as_json.responses] == before[::2]
+    before = (await port.call("Range", **ALL)).kvs
+    done = await port.call("Txn", success=puts)
+    assert [each.response_put.prev_kv for each in done.responses] == before[::2]
 
 
 async def test_packed_previous_values_and_events(autojump_clock, port, monkeypatch):

@@ -1,7 +1,7 @@
 """Keeps a large answer in memory only once: `Packed` has its rows, in encoded pages.
 
 `encode` passes these beside the answer's bytes, and `decode` puts them back into it. So they are
-never copied, and who sends them on frees each page as it goes.
+never copied, and who sends them on frees each page as it goes. A `Listing` is passed the same way.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 from raftd.scheduler import heap
 
 PLAIN_BYTES = 8 << 20
-"""An answer with no more is not packed."""
+"""An answer with no more is neither packed nor listed."""
 PAGE_BYTES = 128 << 10
 
 
@@ -61,15 +61,15 @@ class Packed:
 
 
 class _Answer(bytes):
-    """An encoded answer, which has a position in `packed` for each of its `Packed`."""
+    """An encoded answer, which has a position in `packed` for each object that is passed aside."""
 
-    packed: list[Packed]
+    packed: list[object]
 
 
 def encode(answer: object) -> bytes:
-    packed: list[Packed] = []
+    packed: list[object] = []
 
-    def position(rows: Packed) -> int:
+    def position(rows: object) -> int:
         packed.append(rows)
         return len(packed) - 1
 

@@ -6,6 +6,7 @@ transactions read, too.
 
 from __future__ import annotations
 
+from array import array
 from functools import partial
 
 import msgspec
@@ -115,11 +116,21 @@ class Vet(msgspec.Struct, frozen=True, array_like=True, tag=22):
     daemon_uid: int
 
 
+class Listed(msgspec.Struct, frozen=True, array_like=True):
+    """A part of a `Listing`. The answer covers the first of these `events`, at least one."""
+
+    events: tuple[int, ...]
+    keys_only: bool
+    size_only: bool
+    """The answer is `Measured` instead of `Found`."""
+
+
 class Recall(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """Like `Past`, for what a `Transaction` has read."""
+    """Like `Past`, for what a `Transaction` has read, or what an earlier answer has `listed`."""
 
     quick: bool
     reads: tuple[tuple[int, Select], ...]
+    listed: Listed | None = None
 
 
 class Leased(msgspec.Struct, frozen=True, array_like=True, tag=29):
@@ -304,16 +315,28 @@ class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
     reason: str = ""
 
 
+class Listing:
+    """Stands for items that are too large to keep in memory: the ids of their events, in order.
+
+    An event never changes, so the items can be read later and still belong to one state. Only
+    trimming can remove one, after its key was changed or deleted. packing.py passes this object
+    beside the encoded answer."""
+
+    def __init__(self, events: array[int], keys_only: bool) -> None:
+        self.events = events
+        self.keys_only = keys_only
+
+
 class Found(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12):
     """Of a `Select`: `count` is before filters and limit. Of a write: the previous versions, if it
     asked for them, and how many keys it has changed. `revision` is never that of a past state.
-    In a large answer, the items may be in `rest` instead."""
+    A large answer has a `listing` instead of `items`."""
 
     items: tuple[Item, ...]
     count: int
     more: bool
     revision: int
-    rest: packing.Packed | None = None
+    listing: Listing | None = None
 
 
 class Transacted(msgspec.Struct, frozen=True, array_like=True, tag=13):
@@ -326,6 +349,13 @@ class Transacted(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=14):
     found: tuple[Found, ...]
+
+
+class Measured(msgspec.Struct, frozen=True, array_like=True, tag=17):
+    """The first `count` listed items take exactly `size` bytes in a response of etcd's gRPC API."""
+
+    count: int
+    size: int
 
 
 class Unanswered(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -351,6 +381,7 @@ Answer = (
     | Found
     | Transacted
     | Recalled
+    | Measured
     | Unanswered
 )
 

@@ -1,7 +1,8 @@
 """Reads intervals of keys, now or in the past: `answer` handles each query about them.
 
 SQLite counts, filters and sorts, so Python handles only the rows of the answer. An answer is never
-cut short: one that is too large is refused.
+cut short. A large one has a `Listing` in place of the items of each read, and the caller fetches
+those page by page (listings.py).
 
 A key's versions are a chain from a `head`: its row in `items`, or in `deletions` if it was deleted
 later. A key that was deleted and made anew has several chains. Of those that had not ended at some
@@ -11,21 +12,36 @@ event, at most one reaches back to it.
 from __future__ import annotations
 
 import sqlite3
+from array import array
 from collections.abc import Iterable
+from operator import itemgetter
 from time import thread_time
 
 from raftd.errors import Code
-from raftd.state_machine.kv import compaction, transacting
+from raftd.state_machine.kv import compaction, listings, transacting
 from raftd.state_machine.kv.changes import TooMuch, trimmed
 from raftd.state_machine.kv.commands import Decided, Select, Transaction
 from raftd.state_machine.kv.intervals import between
-from raftd.state_machine.kv.packing import PLAIN_BYTES, Packed
-from raftd.state_machine.kv.queries import Found, Item, Recall, Recalled, Transacted, Trimmed
+from raftd.state_machine.kv.packing import PLAIN_BYTES
+from raftd.state_machine.kv.queries import (
+    Found,
+    Item,
+    Listing,
+    Measured,
+    Recall,
+    Recalled,
+    Transacted,
+    Trimmed,
+)
 from raftd.state_machine.kv.reading import Row
 from raftd.state_machine.kv.schema import REVISION, last_event_id, revision_of
 
 MAX_BYTES = 64 << 20
-"""Of one answer. Two threads make clients' answers, and a listener's budget then counts them."""
+"""Of values that have to be in memory together: to sort them, or as one revision of a watch."""
+MAX_KEYS = 1 << 23
+"""Of one answer. Its listings then take 64 MiB, which a listener's budget counts."""
+MAX_SORTED_KEYS = 1 << 19
+"""Of a read that is not in the order of its keys. SQLite copies them to sort them."""
 ITEM_BYTES = 128
 """What an item counts besides its key and value."""
 MAX_SECONDS = 2.0
@@ -54,9 +70,20 @@ _FILTERS = {
 
 def answer(
     cursor: sqlite3.Cursor, wanted: Select | Transaction | Recall, applied_index: int
-) -> Found | Transacted | Recalled | Trimmed:
+) -> Found | Transacted | Recalled | Measured | Trimmed:
     """Raises TooMuch."""
-    reader = _Reader(cursor, applied_index)
+    if isinstance(wanted, Recall) and wanted.listed:
+        return listings.answer(cursor, wanted.listed, applied_index)
+    try:
+        return _answer(cursor, wanted, _Reader(cursor, applied_index))
+    except _TooLarge:
+        pass  # continue after this block, because the traceback keeps the items in memory
+    return _answer(cursor, wanted, _Lister(cursor, applied_index))
+
+
+def _answer(
+    cursor: sqlite3.Cursor, wanted: Select | Transaction | Recall, reader: _Reader
+) -> Found | Transacted | Recalled | Trimmed:
     if isinstance(wanted, Select):
         return reader.select(wanted)
     if isinstance(wanted, Recall):
@@ -68,20 +95,25 @@ def answer(
     found = [reader.select(each) for each in operations if isinstance(each, Select)]
     if len(found) < len(operations):
         raise ValueError("a transaction that writes is no query")
-    return transacting.outcome(wanted, Decided(applied_index, failed, (0,) * len(found)), found)
+    decided = Decided(reader.applied_index, failed, (0,) * len(found))
+    return transacting.outcome(wanted, decided, found)
+
+
+class _TooLarge(Exception):
+    """The items of a query have more than PLAIN_BYTES."""
 
 
 class _Reader:
-    """All reads of one query share its limits."""
+    """Returns the items of each read. All reads of one query share its limits."""
 
     def __init__(self, cursor: sqlite3.Cursor, applied_index: int) -> None:
         self._cursor = cursor
-        self._applied_index = applied_index
-        self._room = MAX_BYTES
+        self.applied_index = applied_index
+        self._bytes = 0
         self._deadline = thread_time() + MAX_SECONDS
 
     def select(self, wanted: Select) -> Found:
-        compaction.check(self._cursor, wanted.revision, self._applied_index)
+        compaction.check(self._cursor, wanted.revision, self.applied_index)
         return self.read(wanted, last_event_id(wanted.revision) if wanted.revision > 0 else None)
 
     def read(self, wanted: Select, event: int | None) -> Found:
@@ -91,33 +123,48 @@ class _Reader:
             raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: read less at a time")
         search = _Search(self._cursor, wanted, event)
         if wanted.count_only:
-            return Found((), search.count(), False, self._applied_index)
-        most = MAX_BYTES // ITEM_BYTES + 1
-        limit = min(wanted.limit, most) if wanted.limit > 0 else most
+            return Found((), search.count(), False, self.applied_index)
+        return self._find(search, wanted)
+
+    def _find(self, search: _Search, wanted: Select) -> Found:
+        """Raises _TooLarge."""
+        limit = _limit(wanted, PLAIN_BYTES // ITEM_BYTES + 2)
         items: list[Item] = []
-        rest: Packed | None = None
-        taken, more = 0, False
+        more = False
         for row in search.rows(limit + 1):
-            if taken == limit:
+            if len(items) == limit:
                 more = True
-                continue
-            if rest is None and MAX_BYTES - self._room > PLAIN_BYTES:
-                rest = Packed(Item)
-                for item in items:
-                    rest.append(item, len(item.key) + len(item.value) + ITEM_BYTES)
-                items.clear()
-            size = len(row[0]) + len(row[1]) + ITEM_BYTES
-            self._room -= size
-            if self._room < 0:
-                reason = f"the answer would have more than {MAX_BYTES} bytes"
-                raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
-            if rest is None:
-                items.append(Item(*row))
+            elif self._bytes > PLAIN_BYTES:
+                raise _TooLarge
             else:
-                rest.append(Item(*row), size)
-            taken += 1
-        count = search.count() if more or search.filters else taken
-        return Found(tuple(items), count, more, self._applied_index, rest)
+                self._bytes += len(row[0]) + len(row[1]) + ITEM_BYTES
+                items.append(Item(*row))
+        count = search.count() if more or search.filters else len(items)
+        return Found(tuple(items), count, more, self.applied_index)
+
+
+class _Lister(_Reader):
+    """Returns a `Listing` for each read that finds something."""
+
+    _keys = 0
+
+    def _find(self, search: _Search, wanted: Select) -> Found:
+        most = MAX_KEYS if wanted.sort == "key" else MAX_SORTED_KEYS
+        limit = _limit(wanted, most + 1)
+        events = search.events(limit + 1)
+        more = len(events) > limit
+        del events[limit:]
+        self._keys += len(events)
+        if len(events) > most or self._keys > MAX_KEYS:
+            reason = f"the response would have more than {most} keys"
+            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
+        count = search.count() if more or search.filters else len(events)
+        listing = Listing(events, wanted.keys_only) if events else None
+        return Found((), count, more, self.applied_index, listing)
+
+
+def _limit(wanted: Select, most: int) -> int:
+    return min(wanted.limit, most) if wanted.limit > 0 else most
 
 
 class _Search:
@@ -127,6 +174,8 @@ class _Search:
         self._cursor = cursor
         self._wanted = wanted
         self._is_past = event is not None
+        self._version = _VERSION_THEN if self._is_past else "head.event"
+        self._order = "ORDER BY 1 DESC" if wanted.descending else "ORDER BY 1"
         keys = between(wanted.key, wanted.end)[0].replace("key", "head.key")
         self._keys = keys.replace("?", ":key", 1).replace("?", ":end")
         self.filters = {name: bound for name in _FILTERS if (bound := getattr(wanted, name))}
@@ -140,20 +189,31 @@ class _Search:
         return int(self._execute(f"SELECT {' + '.join(counts)}").fetchone()[0])
 
     def rows(self, limit: int) -> Iterable[Row]:
-        wanted = self._wanted
-        value = "x''" if wanted.keys_only else "events.value"
-        columns = f"{value}, events.created, {REVISION}, events.version, events.lease"
-        order = "ORDER BY 1 DESC" if wanted.descending else "ORDER BY 1"
-        if wanted.sort == "key":
+        columns = listings.columns(self._wanted.keys_only)
+        if self._wanted.sort == "key":
             versions = self._versions(f"head.key, {columns}")
-            return self._execute(f"{versions} {order} LIMIT :limit", limit)
-        if wanted.sort == "value":
-            self._check_values()
+            return self._execute(f"{versions} {self._order} LIMIT :limit", limit)
         # Values are fetched afterwards, or SQLite would copy all of them while it sorts.
-        versions = self._versions(f"{_SORTED_BY[wanted.sort]}, head.key, events.id")
-        ids = [row[2] for row in self._execute(f"{versions} {order}, 2 LIMIT :limit", limit)]
         one = f"SELECT key, {columns} FROM events WHERE id = ?"  # noqa: S608
-        return (self._cursor.execute(one, (id_,)).fetchone() for id_ in ids)
+        return (self._cursor.execute(one, (id_,)).fetchone() for id_ in self.events(limit))
+
+    def events(self, limit: int) -> array[int]:
+        """Return the ids of the events that `rows` reads."""
+        sort, order = self._wanted.sort, self._order
+        if sort == "value":
+            self._check_values()
+        if sort != "key":
+            versions = self._versions(f"{_SORTED_BY[sort]}, head.key, events.id")
+            order += ", 2"
+        elif self.filters:
+            versions = self._versions("head.key, events.id")
+        else:  # the usual large list needs only the index of keys, which is small
+            versions = " UNION ALL ".join(
+                f"SELECT head.key, {self._version} FROM {heads} WHERE {which}"  # noqa: S608
+                for heads, which in self._heads()
+            )
+        rows = self._execute(f"{versions} {order} LIMIT :limit", limit)
+        return array("q", map(itemgetter(-1), rows))
 
     def _check_values(self) -> None:
         sizes = self._versions("length(events.value) AS size")
@@ -171,10 +231,9 @@ class _Search:
         ]
 
     def _versions(self, columns: str) -> str:
-        version = _VERSION_THEN if self._is_past else "head.event"
         filters = "".join(f" AND {_FILTERS[name]} :{name}" for name in self.filters)
         return " UNION ALL ".join(
-            f"SELECT {columns} FROM {heads} CROSS JOIN events ON events.id = {version}"  # noqa: S608
+            f"SELECT {columns} FROM {heads} CROSS JOIN events ON events.id = {self._version}"  # noqa: S608
             f" WHERE {which}{filters}"
             for heads, which in self._heads()
         )

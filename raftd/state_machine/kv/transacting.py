@@ -273,10 +273,10 @@ def _outcome(
         count = next(counts)
         if isinstance(each, Select):
             read = next(found)
-            results.append(Found(read.items, read.count, read.more, revision, read.rest))
+            results.append(Found(read.items, read.count, read.more, revision, read.listing))
         elif each.previous and count:
             previous = next(found)
-            results.append(Found(previous.items, count, False, revision, previous.rest))
+            results.append(Found(previous.items, count, False, revision, previous.listing))
         else:
             results.append(Found((), count, False, revision))
     return Transacted(revision, succeeded, tuple(results))

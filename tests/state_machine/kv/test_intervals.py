@@ -111,12 +111,21 @@ def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
 
 
 def test_an_answer_that_is_too_much_is_refused_and_never_cut(store, monkeypatch):
-    monkeypatch.setattr(selecting, "MAX_BYTES", 3000)
+    limits = {"PLAIN_BYTES": 0, "MAX_BYTES": 3000, "MAX_KEYS": 3, "MAX_SORTED_KEYS": 2}
+    for name, value in limits.items():
+        monkeypatch.setattr(selecting, name, value)
     run(store, *(Put(key, bytes(1000)) for key in KEYS))
     page = Select(*ALL, 2)
     assert ask(store, page).more
-    assert len(ask(store, Select(*ALL, keys_only=True)).items) == len(KEYS)
-    for query in Select(*ALL), Select(*ALL, 1, sort="value"), Transaction((), (page, page)):
+    assert len(ask(store, Select(*ALL, 3)).listing.events) == 3
+    assert len(ask(store, Select(*ALL, 2, sort="version")).listing.events) == 2
+    for query in (
+        Select(*ALL),
+        Select(*ALL, 4),
+        Select(*ALL, 3, sort="version"),
+        Select(*ALL, 1, sort="value"),
+        Transaction((), (page, page)),
+    ):
         assert ask(store, query) == Code.READS_TOO_MUCH
     monkeypatch.setattr(selecting, "thread_time", iter(range(9)).__next__)
     assert ask(store, Transaction((), (Select(b"none"),) * 3)) == Code.READS_TOO_MUCH

@@ -1,0 +1,157 @@
+"""Sends a response that is too large for memory: `Deferred` is a part of it, `send` sends all.
+
+The store returns a `Listing` instead of the items, which fixes their versions and their order. Each
+page of items is read, encoded and sent only when the client has room for it. No transaction of
+SQLite stays open in between, so a slow client holds only its listing and about two pages.
+
+gRPC puts the length before a message, so the store first measures all pages for it.
+A response that cannot be completed ends with an error, and never looks like a shorter list.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import trio
+
+from raftd import errors
+from raftd.etcd import status
+from raftd.etcd.call import OUT_OF_MEMORY, Call
+from raftd.etcd.status import Failure, Grpc, Status
+from raftd.http.output import Pieces
+from raftd.state_machine.kv.queries import Found, Item, Listing, Measured
+
+log = logging.getLogger("raftd.etcd")
+
+_RETRIES, _RETRY_INTERVAL = 120, 0.5
+"""A page is tried again for a minute if the node is busy or short of memory. Clients that do not
+read are disconnected after half that time, which frees their memory."""
+_PAGE_KEYS = 1000
+_CALLS_OF_PAGE = 128
+"""To encode a page takes as long as so many quick calls."""
+_CLOSING_BYTES = 2
+"""`Call.join` may remove so many bytes from the end of a page."""
+_OVERLOADED = Status(
+    Grpc.UNAVAILABLE, "raftd: the node is too busy to finish this response; try again later"
+)
+_TRIMMED = Status(
+    Grpc.UNAVAILABLE,
+    "raftd: keys of this response have changed, and their old versions left the history before"
+    " they were sent; try again, or raise history_bytes",
+)
+
+
+class Deferred:
+    """An encoded message that is produced later: the fields of `head`, and the items that `found`
+    lists. `encode` returns a message with only some items.
+
+    It takes the place of bytes in `Pieces`. Until it is sent, only its length may be used."""
+
+    def __init__(
+        self, call: Call, head: bytes, found: Found, encode: Callable[[Sequence[Item]], bytes]
+    ) -> None:
+        assert found.listing is not None
+        self._call = call
+        self._head = head
+        self._found = found
+        self._encode = encode
+        self._count = len(found.listing.events)
+        self._size = len(head)
+        self._closing = b""
+        """The end of the last page, which is sent with the next one."""
+
+    def __len__(self) -> int:
+        return self._size
+
+    async def measure(self) -> None:
+        """Find the length, if the protocol needs it."""
+        if self._call.MAX_RESPONSE_BYTES is not None:
+            await self._each_page(self._add_size, size_only=True)
+
+    async def send(self) -> None:
+        try:
+            await self._each_page(self._send_page, size_only=False)
+        except Failure as error:
+            # In the middle of a message, most clients report only that it ends too early.
+            reason = error.status.text.removeprefix("raftd: ")
+            log.warning("aborted a large response to %s: %s", self._call.caller.client, reason)
+            raise
+
+    def _add_size(self, page: Measured, _start: int) -> bool:
+        self._size += page.size
+        _check_size(self._call, self._size)
+        return True
+
+    def _send_page(self, page: Found, start: int) -> bool:
+        call, encoded = self._call, self._encode(page.items)
+        if start:
+            *pieces, last = call.join([[self._closing], [encoded]])
+        else:
+            pieces, last = [], call.merge(self._head, encoded)
+        end = len(last) - (_CLOSING_BYTES if start + page.count < self._count else 0)
+        if not call.exchange.send(*pieces, memoryview(last)[:end]):
+            return False
+        self._closing = bytes(last[end:])
+        return True
+
+    async def _each_page(self, take: Callable[[Any, int], bool], *, size_only: bool) -> None:
+        """Call `take` with each page and its position. If that has no memory, it returns False.
+        The page is then dropped and read again later, because no budget would count it."""
+        start, keys, retries = 0, _PAGE_KEYS, 0
+        while start < self._count:
+            page = await self._read(slice(start, start + keys), size_only)
+            taken = page.count if page is not None and take(page, start) else 0
+            del page
+            if taken:
+                start, keys, retries = start + taken, min(2 * taken, _PAGE_KEYS), 0
+            elif (retries := retries + 1) <= _RETRIES:
+                await trio.sleep(_RETRY_INTERVAL)
+            else:
+                raise Failure(_OVERLOADED)
+
+    async def _read(self, positions: slice, size_only: bool) -> Found | Measured | None:
+        """Return None if the node is busy."""
+        call = self._call
+        await call.turn(_CALLS_OF_PAGE)
+        try:
+            return await call.api.intervals.read_listed(
+                self._found,
+                positions,
+                size_only=size_only,
+                caller=call.caller,
+                timeout=call.timeout,
+                recipient=call.exchange,
+            )
+        except errors.Busy:
+            return None
+        except errors.Trimmed:
+            raise Failure(_TRIMMED) from None
+
+
+def hold(call: Call, listings: list[Listing]) -> None:
+    """Count the listings against the port's budget until the call ends. Raises Failure."""
+    if not call.exchange.hold(sum(each.events.itemsize * len(each.events) for each in listings)):
+        raise Failure(OUT_OF_MEMORY)
+
+
+def _check_size(call: Call, size: int) -> None:
+    """Raises Failure."""
+    most = call.MAX_RESPONSE_BYTES
+    if most is not None and size > most:
+        text = f"raftd: the response would have more than {most} bytes"
+        raise Failure(Status(Grpc.RESOURCE_EXHAUSTED, f"{text}: set a limit, and read in pages"))
+
+
+async def send(call: Call, pieces: Pieces) -> None:
+    """Send the call's only response. Pieces other than `Deferred` must be small."""
+    size = sum(map(len, pieces))
+    _check_size(call, size)
+    call.begin_response(size)
+    for piece in pieces:
+        if isinstance(piece, Deferred):
+            await piece.send()
+        elif not call.exchange.send(piece):
+            raise Failure(OUT_OF_MEMORY)
+    call.end(status.OK)
