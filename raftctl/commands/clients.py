@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from raftctl import encoding, table
+from raftctl import encoding, pem_file, table
 from raftctl.commands.clients_key import key
 from raftctl.completion import complete_clients, complete_files, complete_keys
 from raftctl.exit_codes import ExitCode
@@ -18,10 +18,10 @@ from raftctl.options import Group, pass_session
 from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean, readable
+from raftd import pem
 from raftd.client.protocol import NODE
 
 _HEADS = (Column("CLIENT"), Column("CREDENTIALS"), Column("RIGHTS"))
-_CERTIFICATE = rb"-----BEGIN CERTIFICATE-----[\w+/=\s]+-----END CERTIFICATE-----"
 _ADD = "raftctl clients add patroni patroni.pem --write /service/"
 _CA = "raftctl clients ca > ca.pem"
 
@@ -180,11 +180,8 @@ def _password_warnings(password: str) -> list[str]:
 
 def _certificates_in(file: str) -> str:
     """A key in the same file is not sent."""
-    found = re.findall(_CERTIFICATE, encoding.value(None, file, base64=False))
-    if not found:
-        remedy = "give the file NAME.pem that `raftctl clients key NAME` makes"
-        raise Failure(f"{file} has no certificate in PEM format: {remedy}", ExitCode.USAGE)
-    return b"\n".join(found).decode()
+    remedy = "give the file NAME.pem that `raftctl clients key NAME` makes"
+    return pem_file.read(file, pem.CERTIFICATE, remedy)
 
 
 @clients.command(examples="raftctl clients remove patroni")
