@@ -6,6 +6,7 @@ a released lock moves on     it reaches a healthy waiter, although a broken host
 an abandoned lease ends      within the same time, `Plan.handing_on`
 a holder keeps its lock      if its node only cannot apply, or has a wrong date
 one clock erases nothing     nothing is trimmed from a history that is seconds old
+one clock revokes no login   see logins.py
 
 Members of the majority may be drained or have priority 0.
 """
@@ -21,6 +22,7 @@ from raftd.errors import CallFailed
 from raftd.state_machine.kv.commands import Get, Put, encode
 from raftd.state_machine.replay import apply_entries
 from tests.simulation.locks import EXPECTED_ERRORS
+from tests.simulation.logins import Tokens
 from tests.simulation.stage import Stage
 from tests.simulation.violation import Violation
 
@@ -84,6 +86,9 @@ class Majority:
             nursery.start_soon(self._keep_serving)
             nursery.start_soon(self._hand_on, *queue)
             nursery.start_soon(self._abandon)
+            if wrong := [name for name, fault in self.broken.items() if fault == "wrong date"]:
+                hosts = [*self._healthy, *(self._world.nodes[name] for name in wrong)]
+                nursery.start_soon(Tokens(self._world).check, hosts)
         self._check_holders(held)
         self._check_history()
         self.repair()

@@ -11,6 +11,7 @@ from raftd.quantities import duration
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
 from raftd.transport.troubles import is_unresolved, loses_large, origin_in
+from raftd.workloads.clocks import majority_bounds
 
 MAX_CLOCK_ERROR_MS = 500
 """If a member's clock differs more from the others', there is a warning. Nothing depends on it."""
@@ -28,8 +29,9 @@ _EXPLAIN_A_LAG = {
 def wrong_clocks(reports: Mapping[str, NodeReport]) -> dict[str, str]:
     """A sentence for each member whose clock differs from most others. If most do not agree, nobody
     knows which is wrong, and the sentence is for CLUSTER."""
-    clocks = sorted(report.time_ms for report in reports.values())
-    errors = {name: each.time_ms - clocks[(len(clocks) - 1) // 2] for name, each in reports.items()}
+    bounds = majority_bounds((each.time_ms for each in reports.values()), len(reports))
+    assert bounds is not None, "a node always has its own report"
+    errors = {name: each.time_ms - bounds.earliest for name, each in reports.items()}
     wrong = {name: ms for name, ms in errors.items() if abs(ms) > MAX_CLOCK_ERROR_MS}
     if 2 * len(wrong) >= len(reports):
         return {
