@@ -26,6 +26,7 @@ SLOW = 0.1
 SLOW_SAVES, OF_SAVES = 5, 20
 """A disk is slow if so many of its last saves took SLOW seconds."""
 TYPICAL_OF, TYPICAL_WINDOW_S = 5, 30.0
+STALLED = "disk stalled: a write does not finish"
 
 log = logging.getLogger("raftd.node")
 
@@ -40,6 +41,8 @@ class Health:
         self.stall_limit = stall_limit
         self.save_began: float | None = None
         """When the current save began, in trio's seconds."""
+        self.identity_save_began = math.inf
+        """The same for a peer's identity. Until that is saved, the log may get nothing to save."""
         self.log_problem: str | None = None
         """Why the log cannot be written."""
         self.state_problem: str | None = None
@@ -113,6 +116,10 @@ class Health:
         """Whether a save has been under way for too long."""
         began = self.save_began
         return began is not None and trio.current_time() - began > self.stall_limit
+
+    @property
+    def is_identity_stalled(self) -> bool:
+        return trio.current_time() - self.identity_save_began > self.stall_limit
 
     def set_log_problem(self, problem: str | None, event: str = "disk-recovered") -> None:
         if problem != self.log_problem:

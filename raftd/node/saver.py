@@ -16,6 +16,7 @@ import trio
 
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.core import Core
+from raftd.node.health import STALLED
 from raftd.raft.log import Entry
 from raftd.raft.state import HardState
 from raftd.raft.update import Update
@@ -68,7 +69,7 @@ class Saver:
         return self._scheduler.in_thread(self._disk.save, hard_state, entries)
 
     def _stalled(self) -> None:
-        self._health.set_log_problem("disk stalled: a write does not finish", "disk-slow")
+        self._health.set_log_problem(STALLED, "disk-slow")
 
     def _written(self, batch: Batch, written: Promise[None]) -> None:
         self._write_ended()

@@ -16,8 +16,8 @@ from raftd.node.algorithm import Algorithm
 from raftd.node.backoff import Backoff
 from raftd.node.health import Health
 from raftd.node.lag import Lag
-from raftd.node.peers import exchange
-from raftd.node.peers.peers import Peers
+from raftd.node.peers import exchange, peers
+from raftd.node.peers.admission import Admission
 from raftd.node.requests import forwarding
 from raftd.scheduler.promise import Promise
 from raftd.wire.client_messages import ReportResponse
@@ -75,10 +75,20 @@ def hung_leader_needs_all_reports(patches):
 
 @mutation("a call waits for the caller's disk", story=stories.call_waits_for_a_hung_disk)
 def call_outlasts_its_timeout(patches):
-    def check_in_time(self, peer, envelope, deadline):
-        return original(self, peer, envelope, deadline + 1000)
+    async def remember(self, envelope, deadline):
+        await original(self, envelope, deadline + 1000)
 
-    original = patches.set(Peers, "_check_in_time", check_in_time)
+    original = patches.set(Admission, "remember", remember)
+
+
+@mutation("a report waits for its asker to be saved", story=stories.hung_disk_and_a_restarted_asker)
+def no_report_for_an_unsaved_sender(patches):
+    patches.set(peers, "ReportRequest", type("NoReport", (), {}))
+
+
+@mutation("only the log's disk can hang", story=stories.hung_disk_and_a_restarted_asker)
+def hung_identity_write_is_not_reported(patches):
+    patches.set(Health, "is_identity_stalled", False)
 
 
 @mutation("lost terms are no failure", story=stories.leader_keeps_losing_its_quorum)

@@ -136,6 +136,19 @@ async def call_waits_for_a_hung_disk(stage):
 
 
 @story
+async def hung_disk_and_a_restarted_asker(stage):
+    """The node with the hung disk cannot save the new incarnations of the others."""
+    leader, other, hung = await settled_nodes(stage)
+    _degrade(stage, hung, "hung disk")
+    await stage.restart(other)
+    await stage.restart(leader)
+    check = Degraded(stage.world)
+    async with check.faulty({hung.name: "hung disk"}):
+        await trio.sleep(30)
+        await check.check_hung_disks()
+
+
+@story
 async def leader_with_heavy_packet_loss(stage):
     await _replaced(stage, "heavy packet loss")
 

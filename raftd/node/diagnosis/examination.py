@@ -14,6 +14,7 @@ from raftd.node.admin.log_view import LogView
 from raftd.node.admin.reports import Vitals
 from raftd.node.core import Core
 from raftd.node.diagnosis import host
+from raftd.node.health import STALLED
 from raftd.node.peers.peers import Peers
 from raftd.quantities import duration
 from raftd.storage.errors import StorageError
@@ -133,6 +134,8 @@ class Examination:
             yield finding("disk-full", name, cause, host.show_space(self._core.disk.path), name)
         elif health.problem and health.event == "disk-slow":
             yield finding("disk-stalled", name, health.problem, _SHOW_DISKS, name)
+        elif health.is_identity_stalled:
+            yield finding("disk-stalled", name, STALLED, _SHOW_DISKS, name)
 
     def _signs(self) -> Iterator[Finding]:
         name = self._name

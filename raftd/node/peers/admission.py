@@ -22,15 +22,15 @@ an old copy of the data directory, from before the others were admitted, and mus
 
 from __future__ import annotations
 
+import math
 from typing import NoReturn
 
 import trio
 
+from raftd.node.core import Core
 from raftd.raft.messages import Request, Response
-from raftd.raft.view import View
-from raftd.scheduler.scheduler import Scheduler
 from raftd.storage import cluster_id
-from raftd.storage.disk import Disk, PeerIdentity, life, membership_index
+from raftd.storage.disk import DiskFull, PeerIdentity, life, membership_index
 from raftd.wire.client_messages import ClientRequest, ReportRequest
 from raftd.wire.codec import Envelope
 
@@ -65,11 +65,16 @@ class Unknown(NotAdmitted):
     """This node does not know the sender as a member. Its log may be too old."""
 
 
+class NotSaved(Exception):
+    """The sender is acceptable, but this node's disk is full or too slow to save its identity."""
+
+
 class Admission:
-    def __init__(self, disk: Disk, state: View, scheduler: Scheduler) -> None:
-        self._disk = disk
-        self._state = state
-        self._scheduler = scheduler
+    def __init__(self, core: Core) -> None:
+        self._disk = core.disk
+        self._state = core.state
+        self._scheduler = core.scheduler
+        self._health = core.health
         self._remembering = trio.Lock()
         self._newcomer = b""
         """The id of the last newcomer that was accepted. If it becomes the leader, it still is."""
@@ -105,18 +110,36 @@ class Admission:
             )
         raise NotAdmitted(f"{sender} was started on an old copy of its data directory: {_WAYS_OUT}")
 
-    async def remember(self, envelope: Envelope) -> None:
-        """Save the sender's identity. The message may have no effect before that."""
-        async with self._remembering:
-            known = self._disk.known_peers.get(envelope.sender)
-            if known is not None and not self._replaces(envelope, known):
-                return
-            await self._scheduler.in_thread(
-                self._disk.remember_peer,
-                envelope.sender,
-                envelope.node_id,
-                envelope.incarnation,
-            )
+    async def remember(self, envelope: Envelope, deadline: float) -> None:
+        """Save the sender's identity. The message may have no effect before that.
+
+        Raises NotSaved by `deadline` at the latest. A write that has begun continues."""
+        saved = self._scheduler.in_task(self._save, envelope, deadline, failures=(DiskFull,))
+        try:
+            with trio.move_on_at(deadline):
+                if await saved:
+                    return
+            reason = "the disk is too slow"
+        except DiskFull as error:
+            reason = str(error)
+        raise NotSaved(f"cannot save the identity of {envelope.sender}: {reason}")
+
+    async def _save(self, envelope: Envelope, deadline: float) -> bool:
+        """Return False if an earlier write has not finished by `deadline`."""
+        with trio.move_on_at(deadline):
+            async with self._remembering:
+                known = self._disk.known_peers.get(envelope.sender)
+                if known is None or self._replaces(envelope, known):
+                    await self._write(envelope.sender, envelope.node_id, envelope.incarnation)
+                return True
+        return False
+
+    async def _write(self, name: str, node_id: bytes, incarnation: int) -> None:
+        self._health.identity_save_began = trio.current_time()
+        try:
+            await self._scheduler.in_thread(self._disk.remember_peer, name, node_id, incarnation)
+        finally:
+            self._health.identity_save_began = math.inf
 
     def _check(self, envelope: Envelope, expected: str) -> None:
         """Raises NotAdmitted for reasons that do not depend on the peers that were remembered."""

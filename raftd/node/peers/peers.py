@@ -22,6 +22,7 @@ from raftd.node.keys.trusted import Trusted
 from raftd.node.peers.admission import (
     Admission,
     NotAdmitted,
+    NotSaved,
     OtherIdExpected,
     Removed,
     Replaced,
@@ -41,6 +42,7 @@ from raftd.wire.client_messages import (
     CloneRequest,
     FailedResponse,
     RefusedResponse,
+    ReportRequest,
 )
 from raftd.wire.codec import DecodeError, Envelope
 
@@ -68,7 +70,7 @@ class Peers:
         self._state = core.state
         self._disk = core.disk
         self._scheduler = core.scheduler
-        self._admission = Admission(core.disk, core.state, core.scheduler)
+        self._admission = Admission(core)
         self.versions = Versions(core.disk)
         self.clones = Clones(core, self._call_unadmitted)
         self._said: dict[str, set[str]] = {}
@@ -150,7 +152,9 @@ class Peers:
                     self.refused_by.pop(peer, None)
                     answer.set(envelope.message)
                 else:
-                    self._check_in_time(peer, envelope, deadline).when_done(answer.follow)
+                    check = partial(self._check_answer, peer, envelope, deadline)
+                    failures = Unreachable, PeerRefused
+                    self._scheduler.in_task(check, failures=failures).when_done(answer.follow)
 
         request = self.versions.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk).when_done(arrived)
@@ -192,23 +196,10 @@ class Peers:
         self._accepted(envelope.sender)
         return not isinstance(envelope.message, RefusedResponse)
 
-    def _check_in_time(self, peer: str, envelope: Envelope, deadline: float) -> Promise[AnyMessage]:
-        """The check may have to write, and the caller must not wait for a disk that hangs."""
-        late = Unreachable(f"the identity of {peer} could not be saved in time")
-
-        async def check() -> AnyMessage:
-            with trio.move_on_at(deadline):
-                return await self._check_answer(peer, envelope)
-            raise late
-
-        checked = self._scheduler.in_task(check, failures=(Unreachable, PeerRefused))
-        self._scheduler.at(deadline, partial(checked.fail, late))  # a write cannot be cancelled
-        return checked
-
-    async def _check_answer(self, peer: str, envelope: Envelope) -> AnyMessage:
+    async def _check_answer(self, peer: str, envelope: Envelope, deadline: float) -> AnyMessage:
         """Handle an answer from a new sender, or a refusal. Raises Unreachable, PeerRefused."""
         try:
-            await self._admit(envelope, peer)
+            await self._admit(envelope, peer, deadline)
         except OtherIdExpected as error:
             await self._other_id_expected(peer, error)
             # Without a refusal, the request may have had an effect.
@@ -219,8 +210,8 @@ class Peers:
             if envelope.cluster_id != _NOBODY or peer not in self.refused:
                 self._refuse(peer, str(error))
             raise Unreachable(str(error)) from error
-        except DiskFull as error:
-            raise Unreachable(f"no disk space to save the identity of {peer}") from error
+        except NotSaved as error:
+            raise Unreachable(str(error)) from error
         if isinstance(envelope.message, RefusedResponse):
             self._refused_by(peer, envelope.message.reason)
             await self.note_removal(envelope.message.removed_at)
@@ -271,9 +262,15 @@ class Peers:
         return reply
 
     async def _check_and_answer(self, envelope: Envelope, handler: Handler) -> bytes | None:
-        """Handle a request from a new sender, or refuse it."""
+        """Handle a request from a new sender, or refuse it.
+
+        A report has no effect, so it is also given to a sender that cannot be saved. The report is
+        how the others learn that this node's disk is at fault, and not the network."""
+        is_report = isinstance(envelope.message, ReportRequest)
+        shortest, longest = self._state.settings.election_timeout
+        deadline = trio.current_time() + (shortest / 4 if is_report else longest)
         try:
-            await self._admit(envelope, envelope.sender)
+            await self._admit(envelope, envelope.sender, deadline)
         except Unknown as error:
             self._refuse(None, str(error))
             failed = FailedResponse("refused", str(error))
@@ -288,9 +285,11 @@ class Peers:
             if not self._admission.may_know(envelope):
                 answer = _anonymous(answer)
             return self.versions.encode(answer)
-        except DiskFull as error:
-            self._say("", f"cannot save the identity of {envelope.sender}: {error}")
-            return None
+        except NotSaved as error:
+            if not is_report:
+                self._say("", str(error))
+                return None
+            self._accepted(envelope.sender)
         return await self._answer(envelope, handler)
 
     def _envelope(self, recipient: str, message: AnyMessage) -> Envelope:
@@ -307,11 +306,11 @@ class Peers:
             known.node_id if known is not None else b"",
         )
 
-    async def _admit(self, envelope: Envelope, expected: str) -> None:
-        """Remember the sender if it is new. Raises NotAdmitted."""
+    async def _admit(self, envelope: Envelope, expected: str, deadline: float) -> None:
+        """Remember the sender if it is new. Raises NotAdmitted, NotSaved."""
         self.versions.check(envelope.sender)
         if not self._admission.admits(envelope, expected):
-            await self._admission.remember(envelope)
+            await self._admission.remember(envelope, deadline)
             self._admission.admits(envelope, expected)
         self._accepted(envelope.sender)
 
