@@ -7,6 +7,7 @@ import math
 import msgspec
 
 from raftd.api import logins, waiters
+from raftd.node.admin import clocks
 from raftd.node.admin.leadership import Leadership
 from raftd.node.clock import Clock
 from raftd.node.lag import Lag
@@ -14,7 +15,7 @@ from raftd.node.peers.clones import Clones
 from raftd.node.peers.peers import Peers
 from raftd.node.requests import lease_times
 from raftd.raft import request_vote
-from raftd.raft.state import State
+from raftd.raft.state import Role, State
 from raftd.state_machine.kv.commands import Delete
 from raftd.workloads.clocks import Bounds
 from tests.simulation import stories_majority as stories
@@ -139,6 +140,11 @@ def stamps_by_one_clock(patches):
     patches.set(Clock, "now", lambda self: self._own())
 
 
+@mutation("only leaders compare clocks", story=stories.first_entry_of_a_leader_in_the_past)
+def first_comparison_comes_late(patches):
+    patches.set(clocks, "_needs_the_time", lambda core: core.state.role is Role.LEADER)
+
+
 @mutation("logins use the node's own clock", story=stories.logins_and_a_leader_in_the_past)
 def logins_by_one_clock(patches):
     patches.set(Clock, "bounds", lambda self: Bounds(self._own(), self._own()))
@@ -195,7 +201,7 @@ def clone_does_not_wait(patches):
 @mutation("to ask admits the sender", story=stories.clone_of_the_leader)
 def asking_admits(patches):
     async def answer(self, envelope, origin):
-        await self._admit(envelope, envelope.sender)
+        await self._admit(envelope, envelope.sender, math.inf)
         return await original(self, envelope, origin)
 
     original = patches.set(Peers, "_answer_unadmitted", answer)

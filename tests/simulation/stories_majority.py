@@ -280,6 +280,21 @@ async def leader_in_the_past(stage):
     await _wrong_date(stage, -DAYS_40, is_alone=False)
 
 
+@story
+async def first_entry_of_a_leader_in_the_past(stage):
+    """The node has never compared its clock, and gets a write in the moment of its election."""
+    right, wrong, _ = await _nodes(stage)
+    wrong.host.wall_offset = -DAYS_40
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stage.hand_over, wrong)
+        while right.leads and right.state.transfer is None:  # noqa: ASYNC110
+            await trio.sleep(0.0001)
+        await _put(wrong)
+    await trio.sleep(3)
+    if right.machine.trimmed():
+        raise Violation("one clock erases nothing", "a change of a moment ago is trimmed")
+
+
 async def _logins_beside(stage, wrong, offset):
     """Each node issues, uses, renews and sweeps tokens, for two lifetimes."""
     tokens, nodes = Tokens(stage.world), await stage.nodes()

@@ -11,7 +11,7 @@ from raftd.node.admin.reports import NodeReport
 from raftd.node.clock import is_agreement
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.raft.state import LEADER
+from raftd.raft.state import LEADER, Role
 from raftd.workloads.clocks import Bounds, majority_bounds
 
 _LOOK_INTERVAL = 1.0
@@ -21,13 +21,19 @@ _LEAST_TIMEOUT = 1.0
 
 
 async def compare_clocks(core: Core, peers: Peers) -> None:
-    """Keep `core.clock` current while this node leads. Runs until it is cancelled."""
+    """Keep `core.clock` current while this node needs it. Runs until it is cancelled."""
     while True:
-        while core.state.role is not LEADER:
+        while not _needs_the_time(core):
             await core.roles_changed.park()
         await refresh(core, peers)
         with trio.move_on_after(_LOOK_INTERVAL):
             await core.roles_changed.park()
+
+
+def _needs_the_time(core: Core) -> bool:
+    """A node makes its first comparison as a candidate, in time for its first entry as leader."""
+    role = core.state.role
+    return role is LEADER or (role is not Role.FOLLOWER and core.clock.reached() is None)
 
 
 async def refresh(core: Core, peers: Peers) -> None:
