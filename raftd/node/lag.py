@@ -34,9 +34,13 @@ class Lag:
         self.seconds = 0.0
         self._blocked_at = -1
         """The commit index at the last look, if there were uncommitted entries."""
-        self.uncommitted_s = 0.0
+        self._blocked_s = 0.0
+
+    @property
+    def uncommitted_s(self) -> float:
         """For how long this node has led without a commit although entries wait. Consecutive terms
         add up."""
+        return self._blocked_s if self._state.commit_index == self._blocked_at else 0.0
 
     @property
     def is_stuck(self) -> bool:
@@ -74,7 +78,7 @@ class Lag:
     def _look_at_commits(self) -> None:
         state = self._state
         if state.commit_index != self._blocked_at:
-            self.uncommitted_s = 0.0
+            self._blocked_s = 0.0
         elif state.role is LEADER:
-            self.uncommitted_s += self._interval
+            self._blocked_s += self._interval
         self._blocked_at = state.commit_index if state.log.last_index > state.commit_index else -1
