@@ -90,9 +90,8 @@ class Degraded:
             up, leader = self._world.up, self._world.leader()
             if len(up) < len(self._world.nodes) or leader is None:
                 return False
-            healths = [each.node.core.health for each in up]
-            is_best = leader.node.core.health.rank == max(each.rank for each in healths)
-            return is_best and not any(each.backoff.is_active for each in healths)
+            is_best = leader.rank == max(each.rank for each in up)
+            return is_best and not any(each.backs_off for each in up)
 
         await trio.sleep(2 * self._timeout)
         await self._stage.until(is_calm)
@@ -106,9 +105,15 @@ class Degraded:
             self._world.say(f"recovered after {await self.recover():.1f} s")
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._abandon)
-                await self._watch(most_changes=len(faults) - 1)
+                await self._watch(most_changes=len(faults) - 1 + self._is_outranked())
             await self._until_quick(self._timeout)
             await self.check_hung_disks()
+
+    def _is_outranked(self):
+        """Whether the leader has yet to hand over to a healthy voter with a higher priority."""
+        ranks = [each.rank for each in self._world.up if each.name not in self.faults]
+        leader = self._world.leader()
+        return leader is not None and leader.rank < max(ranks)
 
     async def beside_old_members(self, faults, old, most_changes):
         """A leader of 0.3.0 returns leadership by priority each time that a back-off expires."""

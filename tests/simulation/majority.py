@@ -111,7 +111,7 @@ class Majority:
 
     async def _leave_one_behind(self):
         """The healthy voter that may lead is not the one with the longest log."""
-        host = max(self._healthy, key=lambda each: each.process.node.core.health.rank)
+        host = max(self._healthy, key=lambda each: each.process.rank)
         if self._random.random() < 0.5 and not host.process.leads:
             self._stage.cut_off(host.process)
             await trio.sleep(self._plan.settings.election_timeout[0] * self._random.random())
@@ -176,8 +176,8 @@ class Majority:
         if len(problems) > ROUNDS / 3:
             raise Violation(SERVES, f"beside {self.broken}, again and again: {problems}")
         leader = self._world.leader()
-        willing = [host.name for host in self._healthy if host.process.node.core.health.rank]
-        if leader is not None and willing and not leader.node.core.health.rank:
+        willing = [host.name for host in self._healthy if host.process.rank]
+        if leader is not None and willing and not leader.rank:
             raise Violation("a last resort ends", f"{leader.name} leads, although {willing} could")
 
     async def _round(self):

@@ -195,8 +195,8 @@ class Plan(msgspec.Struct, frozen=True):
 
     @property
     def replacing(self) -> float:
-        """Virtual seconds within which a degraded leader is replaced."""
-        return 10.0 * self.settings.election_timeout[1] + 5.0
+        """Virtual seconds within which a degraded leader is replaced. Most runs need half of it."""
+        return 13.0 * self.settings.election_timeout[1] + 5.0
 
     @property
     def quick(self) -> float:

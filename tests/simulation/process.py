@@ -193,6 +193,21 @@ class Process:
 
     # ---- from outside
 
+    @property
+    def rank(self) -> int:
+        return self._by_own_clock(lambda: self.node.core.health.rank)
+
+    @property
+    def backs_off(self) -> bool:
+        return self._by_own_clock(lambda: self.node.core.health.backoff.is_active)
+
+    def _by_own_clock(self, read: Callable[[], T]) -> T:
+        before = own_clock.set(self.host.clock)
+        try:
+            return read()
+        finally:
+            own_clock.reset(before)
+
     def enter(self, action: Callable[..., object], *args: Any) -> None:
         """Do something in this process, soon, unless it is dead."""
         if not self.is_dead:
