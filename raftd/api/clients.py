@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 
 import msgspec
@@ -46,7 +47,11 @@ class Clients:
         self._store = store
         self._endpoints = endpoints
         self.peers_ca = peers_ca
-        self.logins = Logins(node, store)
+
+    @cached_property
+    def logins(self) -> Logins:
+        """Only the etcd port needs them."""
+        return Logins(self._node, self._store)
 
     async def add(
         self,

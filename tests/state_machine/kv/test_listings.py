@@ -78,8 +78,8 @@ def test_random_requests_that_are_read_after_later_writes(store, monkeypatch, se
     results = []
     for _ in range(400 if seed else 60):
         requests.newest = newest = store.last_applied
-        for query in requests.select(), requests.transaction(writes=False):
-            results.append((ask(store, query), model.read(query, newest)))
+        queries = requests.select(), requests.transaction(writes=False)
+        results += [(ask(store, query), model.read(query, newest)) for query in queries]
         txn = requests.transaction()
         (decided,), expected = run(store, OnBehalf(txn, 998, "c")), model.apply(txn, newest + 1)
         if isinstance(decided, Decided) and (reads := transacting.reads(txn, decided)):
