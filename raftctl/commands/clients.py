@@ -192,7 +192,7 @@ def remove(session: Session, /, name: str) -> None:
 
     Its leases expire, and its other keys stay. Once this command has returned, no node accepts its
     writes or keep-alives. During an upgrade to 0.4.0, a warning lists the members that still may. A
-    node that is cut off from the leader serves it old data until the node catches up.
+    node that cannot reach the leader serves it old data until the node catches up.
     """
     parameters = {"name": name, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)

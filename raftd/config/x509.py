@@ -218,5 +218,5 @@ def _span(der: bytes, at: int) -> tuple[int, int]:
     elif size == 0x80:
         raise ValueError("an element has no length")
     if at + size > len(der):
-        raise ValueError("an element is cut off")
+        raise ValueError("an element is truncated")
     return at, at + size

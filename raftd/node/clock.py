@@ -1,6 +1,6 @@
-"""`Clock`: the time of day by a majority of the voters, so that one wrong date does no harm.
+"""`Clock`: wall-clock time by a majority of the voters, so that one wrong date does no harm.
 
-Whatever a node decides for the cluster by the time of day uses this clock: the time in new entries,
+Whatever a node decides for the cluster by wall-clock time uses this clock: the time in new entries,
 the age of the history, join tokens and login tokens. raftd.workloads.clocks has the rule, and
 raftd.node.admin.clocks asks the voters. Their times are kept as offsets from the monotonic clock,
 which does not jump.

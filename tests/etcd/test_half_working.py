@@ -104,7 +104,7 @@ async def test_a_node_that_cannot_apply_is_out_of_service(autojump_clock, port):
 
 @pytest.mark.long
 async def test_a_waiter_at_a_node_that_cannot_apply_blocks_no_lock(autojump_clock, port, tmp_path):
-    """The waiter does not give up, and knows no other node. A session on the socket goes on."""
+    """The waiter does not give up, and knows no other node. A session on the socket survives."""
     leader = await port.cluster.leader()
     async with (
         port_of(port.cluster, leader, tmp_path) as healthy,

@@ -1,6 +1,6 @@
 """`WriteTest` finds out for a status whether this node's writes still fail.
 
-Failed writes say nothing about the present, because their clients may have given up. So a status
+Failed writes say nothing about the present, because their clients may have given up. A status
 then makes a write of its own, which changes no key. A node whose writes succeed makes none.
 """
 
