@@ -127,6 +127,14 @@ def ages_too_late(patches):
     original = patches.set(lease_times.LeaseTimes, "ages", ages)
 
 
+@mutation("below level 3, no follower has to call", story=stories.first_leader_takes_no_calls)
+def all_members_may_be_quiet(patches):
+    def callers(self):
+        return set(self._state.peers) if self._may_have_quiet_members else original(self)
+
+    original = patches.set(Leadership, "_callers", callers)
+
+
 # ---- clocks
 
 

@@ -152,6 +152,21 @@ async def leader_takes_no_calls(stage):
 
 
 @story
+async def first_leader_takes_no_calls(stage):
+    """One member hears nobody from the start, so the cluster cannot raise its feature level."""
+    majority = Majority(stage.world)
+    majority.strike(stage.world.nodes["n5"], "deaf")
+    leader = await stage.leader()
+    majority.strike(leader.host, "takes no calls")
+    assert leader.node.feature_level < features.RELEASE_0_3
+    await _within(stage, 15, lambda: not leader.leads, SERVES, f"{leader.name} still leads")
+    majority.repair()
+
+
+PLANS[first_leader_takes_no_calls] = msgspec.structs.replace(PLAN, nodes=5)
+
+
+@story
 async def leader_cannot_apply(stage):
     await _broken_leader(stage, "stalled state")
 

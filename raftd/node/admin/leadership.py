@@ -73,6 +73,8 @@ class Leadership:
         """After a transfer has failed, the next one waits until then."""
         self._term, self._leads_since = 0, 0.0
         """The last term that this node has led, and when that began."""
+        self._calls_regularly: dict[str, bool] = {}
+        """By voter, whether its last report was from a release that does so."""
         self._pause = trio.CancelScope()
         """Ends when it is time for the next look."""
         self.drain_changed = trio.lowlevel.ParkingLot()
@@ -128,6 +130,8 @@ class Leadership:
                 if core.raft.handed_over_term == self._term - 1:  # this node was chosen on purpose
                     core.health.backoff.end()
                     core.health.update()
+                if self._may_have_quiet_members:
+                    await self._ask_voters(ASK_TIMEOUT)
             is_due = now >= compare_at
             if is_due:
                 compare_at = now + self._period
@@ -158,12 +162,17 @@ class Leadership:
         return "priority" if self._core.health.rank == 0 else None
 
     def _callers(self) -> set[str]:
-        """The members whose requests arrive here. Those of earlier releases may have none to send,
-        so before feature level 3 these are all."""
-        if context_of(self._core.machine).level < features.RELEASE_0_3:
-            return set(self._state.peers)
+        """Return the members whose requests arrive here, and those that may have none to send."""
         oldest = trio.current_time() - SILENCE * self._timeout
-        return {name for name, time in self._peers.called.items() if time >= oldest}
+        callers = {name for name, time in self._peers.called.items() if time >= oldest}
+        if self._may_have_quiet_members:
+            callers |= {name for name in self._state.peers if not self._calls_regularly.get(name)}
+        return callers
+
+    @property
+    def _may_have_quiet_members(self) -> bool:
+        """Followers call their leader regularly only since release 0.3.0."""
+        return context_of(self._core.machine).level < features.RELEASE_0_3
 
     async def _look(self, reason: Reason | None, committed: int) -> None:
         """Hand over to the best voter that has applied the entry `committed`, if it is better."""
@@ -224,6 +233,8 @@ class Leadership:
         voters = filter(state.configuration.is_voter, state.peers if among is None else among)
         reports = await poll(self._peers, voters, timeout)
         self._core.raft.rank({name: report.rank for name, report in reports.items()})
+        for name, report in reports.items():
+            self._calls_regularly[name] = report.supports >= features.RELEASE_0_3
         return reports
 
     # ---- drained nodes
