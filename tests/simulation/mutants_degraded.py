@@ -96,6 +96,15 @@ def lost_terms_do_not_count(patches):
     patches.set(Backoff, "lost_leadership", lambda self: None)
 
 
+@mutation(
+    "a slow leader that loses its quorum may return", story=stories.slow_leader_loses_its_quorum
+)
+def slowness_is_forgotten_with_the_term(patches):
+    patches.set(
+        Degradation, "_lost_leadership", lambda self: self._health.backoff.lost_leadership()
+    )
+
+
 # ---- it comes back too early, or never
 
 

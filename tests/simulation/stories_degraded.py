@@ -210,6 +210,21 @@ async def leader_keeps_losing_its_quorum(stage):
 
 
 @story
+async def slow_leader_loses_its_quorum(stage):
+    """That happens after the first comparison, before it would transfer leadership."""
+    leader, *_ = await settled_nodes(stage)
+    _degrade(stage, leader, "slow uplink")
+    await stage.until(lambda: leader.node.degradation._was_slow)
+    stage.cut_off(leader)
+    await stage.until(lambda: not leader.leads)
+    await trio.sleep(0.1)
+    if not leader.backs_off:
+        raise Violation(QUICK, f"{leader.name} is slow, but may win the next election")
+    stage.heal()
+    degradations.repair(stage.world)
+
+
+@story
 async def only_electable_node_backs_off(stage):
     leader, other, third = await _stalled(stage, (1, 1, 1))
     await stage.until(lambda: not leader.leads)

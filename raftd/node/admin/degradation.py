@@ -89,10 +89,17 @@ class Degradation:
             with trio.move_on_at(backoff.until if backoff.is_active else math.inf):
                 await core.roles_changed.park()
             if led and (state.role is not LEADER or state.current_term != led):
-                backoff.lost_leadership()
+                self._lost_leadership()
             if not self._may_step_down:
                 self._suspicions, self._slow_since = {}, math.inf
             self._health.update()
+
+    def _lost_leadership(self) -> None:
+        """A leader on a lossy link may lose its quorum before it has been slow for long."""
+        if self._slow_since < math.inf:
+            self._health.backoff.begin("it lost leadership while another voter was much quicker")
+        else:
+            self._health.backoff.lost_leadership()
 
     async def _watch_disk(self) -> None:
         """This is a separate task, because a comparison can take several election timeouts."""
