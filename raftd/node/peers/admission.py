@@ -66,7 +66,7 @@ class Unknown(NotAdmitted):
 
 
 class NotSaved(Exception):
-    """The sender is acceptable, but this node's disk is full or too slow to save its identity."""
+    """The sender is acceptable, but this node's disk has not saved its identity in time."""
 
 
 class Admission:
@@ -113,16 +113,12 @@ class Admission:
     async def remember(self, envelope: Envelope, deadline: float) -> None:
         """Save the sender's identity. The message may have no effect before that.
 
-        Raises NotSaved by `deadline` at the latest. A write that has begun continues."""
+        Raises DiskFull, or NotSaved at `deadline`. A write that has begun continues."""
         saved = self._scheduler.in_task(self._save, envelope, deadline, failures=(DiskFull,))
-        try:
-            with trio.move_on_at(deadline):
-                if await saved:
-                    return
-            reason = "the disk is too slow"
-        except DiskFull as error:
-            reason = str(error)
-        raise NotSaved(f"cannot save the identity of {envelope.sender}: {reason}")
+        with trio.move_on_at(deadline):
+            if await saved:
+                return
+        raise NotSaved("the disk is too slow")
 
     async def _save(self, envelope: Envelope, deadline: float) -> bool:
         """Return False if an earlier write has not finished by `deadline`."""

@@ -210,8 +210,8 @@ class Peers:
             if envelope.cluster_id != _NOBODY or peer not in self.refused:
                 self._refuse(peer, str(error))
             raise Unreachable(str(error)) from error
-        except NotSaved as error:
-            raise Unreachable(str(error)) from error
+        except (DiskFull, NotSaved) as error:
+            raise Unreachable(f"cannot save the identity of {peer}: {error}") from error
         if isinstance(envelope.message, RefusedResponse):
             self._refused_by(peer, envelope.message.reason)
             await self.note_removal(envelope.message.removed_at)
@@ -285,9 +285,10 @@ class Peers:
             if not self._admission.may_know(envelope):
                 answer = _anonymous(answer)
             return self.versions.encode(answer)
-        except NotSaved as error:
+        except (DiskFull, NotSaved) as error:
+            if isinstance(error, DiskFull) or not is_report:  # a report waits only briefly
+                self._say("", f"cannot save the identity of {envelope.sender}: {error}")
             if not is_report:
-                self._say("", str(error))
                 return None
             self._accepted(envelope.sender)
         return await self._answer(envelope, handler)
@@ -307,7 +308,7 @@ class Peers:
         )
 
     async def _admit(self, envelope: Envelope, expected: str, deadline: float) -> None:
-        """Remember the sender if it is new. Raises NotAdmitted, NotSaved."""
+        """Remember the sender if it is new. Raises NotAdmitted, DiskFull, NotSaved."""
         self.versions.check(envelope.sender)
         if not self._admission.admits(envelope, expected):
             await self._admission.remember(envelope, deadline)
