@@ -66,20 +66,28 @@ class Health:
 
     def slow_saves(self, window: float) -> list[float]:
         """The seconds that slow saves took in the last `window`, unless they were exceptions."""
-        since = trio.current_time() - window
-        slow = [end - began for began, end in self._saves if end > since and end - began >= SLOW]
+        slow = [each for each in self._save_times(window) if each >= SLOW]
         return slow if len(slow) >= SLOW_SAVES or sum(slow) > self.stall_limit else []
 
-    def saves_within(self, window: float) -> int:
+    def _save_times(self, window: float) -> list[float]:
         since = trio.current_time() - window
-        return sum(end > since for _, end in self._saves)
+        return [end - began for began, end in self._saves if end > since]
+
+    def saves_within(self, window: float) -> int:
+        return len(self._save_times(window))
 
     @property
     def typical_save_s(self) -> float:
         """The median time of the last few saves. Saves that are too old count as 0."""
-        since = trio.current_time() - TYPICAL_WINDOW_S
-        times = [end - began for began, end in self._saves if end > since]
+        times = self._save_times(TYPICAL_WINDOW_S)
         return sorted(([0.0] * TYPICAL_OF + times)[-TYPICAL_OF:])[TYPICAL_OF // 2]
+
+    @property
+    def expected_save_s(self) -> float:
+        """The time that the leader assumes for this node as its successor. An erratic disk must not
+        pass for a quick one because its last few saves happened to be quick."""
+        times = sorted([0.0] * SLOW_SAVES + self._save_times(TYPICAL_WINDOW_S))
+        return max(self.typical_save_s, times[-SLOW_SAVES])
 
     @property
     def last_save_s(self) -> float:

@@ -108,6 +108,11 @@ def slowness_is_forgotten_with_the_term(patches):
 # ---- it comes back too early, or never
 
 
+@mutation("only the last few saves count", story=stories.preferred_node_has_an_erratic_disk)
+def lucky_disk_is_quick(patches):
+    patches.set(Health, "expected_save_s", Health.typical_save_s)
+
+
 @mutation("a failed leader campaigns too soon", story=stories.first_election_after_a_stall_fails)
 def no_abstention(patches):
     patches.set(Algorithm, "abstain", lambda self, seconds: None)

@@ -276,6 +276,22 @@ async def preferred_node_is_slow(stage):
 
 
 @story
+async def preferred_node_has_an_erratic_disk(stage):
+    """A third of its saves are quick, and sometimes most of the last five."""
+    leader, slow, _ = await settled_nodes(stage)
+    term = leader.state.current_term
+    _degrade(stage, slow, "slow disk", share=0.25)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_write_often, leader, 1.0)
+        await trio.sleep(25)
+        slow.node.core.health.priority = 2
+        await trio.sleep(400)
+        nursery.cancel_scope.cancel()
+    if leader.state.current_term != term:
+        raise Violation(STABLE, f"its priority has made {slow.name} the leader")
+
+
+@story
 async def slow_node_beside_old_members(stage):
     leader, other, third = await settled_nodes(stage, (2, 1, 1))
     degraded = Degraded(stage.world)

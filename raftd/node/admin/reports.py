@@ -83,7 +83,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The recent failures as the leader, while this node backs off (raftd.node.backoff)."""
     save_ms: int = 0
     last_save_ms: int = 0
-    """The typical and the last time of a write to the log."""
+    """The expected and the last time of a write to the log."""
     links_ms: dict[str, int] = {}
     """The results of a probe, if one was requested."""
 

@@ -134,7 +134,7 @@ class Status:
             self._core.machine.began_at,
             uncommitted_ms=int(self._lag.uncommitted_s * 1000) if is_stalled else 0,
             failures=self._health.backoff.failures,
-            save_ms=int(self._health.typical_save_s * 1000),
+            save_ms=int(self._health.expected_save_s * 1000),
             last_save_ms=int(self._health.last_save_s * 1000),
         )
 
