@@ -145,6 +145,7 @@ def test_a_run_measures_every_scenario(
 def test_scenarios_without_time_are_left_out_and_named(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))  # an installed Go is not run
     plan = Plan(only=["restart", "failover"], limit=0, with_etcd=False, directory=tmp_path)
     monkeypatch.setattr(comparison._Run, "_make", lambda *_, **__: Idle())
     found = compare(plan, lambda _: None)

@@ -148,7 +148,8 @@ def test_the_report_says_what_failed_and_what_is_missing() -> None:
     assert "/ etcd  " not in lines, "no columns for ratios"
 
 
-def test_results_come_back_from_their_file(tmp_path: Path) -> None:
+def test_results_come_back_from_their_file(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))  # an installed Go is not asked for its version
     found = Results(describe_machine(tmp_path), rows("put-1", "raftd", 5), seconds=1.5)
     found.write(tmp_path / "new" / "results.json")
     assert read(tmp_path / "new" / "results.json") == found
