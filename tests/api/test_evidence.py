@@ -7,6 +7,7 @@ import trio
 
 from raftd.api.access import DAEMON
 from raftd.api.api import Api
+from raftd.node.admin import clocks
 from raftd.workloads import agents, keys, services
 from raftd.workloads.agents import (
     CLAIMING,
@@ -82,6 +83,8 @@ async def test_a_long_outage_is_a_finding_and_nothing_else_is(autojump_clock, tm
                 await queue[0].say(RUNS)
             seconds = rng.choice((0, 6, 12, 12, 100))
             later(cluster, seconds)
+            leader = (await cluster.leader()).node  # it accepts a jump once the others confirm it
+            await clocks.refresh(leader.core, leader.peers)
             down_s = 0 if phase == RUNNING else down_s + seconds
             codes = set(await of_the_unit(cluster[rng.choice(cluster.names)]))
             if down_s > 20:

@@ -85,7 +85,7 @@ async def witness_waits_its_turn(stage):
         stage.cut_off(old)
         await stage.leader(after=old)
         stage.heal()
-        await trio.sleep(2)
+        await trio.sleep(31)  # a node that loses three terms in two minutes backs off
     if witness in stage.world.checker.leaders.values():
         raise Violation("a last resort comes last", f"{witness.name} has led without need")
 
