@@ -26,6 +26,7 @@ from raftd.errors import CallFailed, Code, Invalid, Refused
 from raftd.node.node import Node
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Put, Txn
+from raftd.state_machine.kv.guards import entry_key
 from raftd.state_machine.kv.queries import Item
 
 MAX_CLIENT_BYTES = 32 << 10
@@ -67,7 +68,7 @@ class Clients:
         is stored, whether the name was listed before, and warnings."""
         check(caller, Action.ADMINISTER)
         _validate_name(name)
-        deadline, key = trio.current_time() + timeout, CLIENTS + name.encode()
+        deadline, key = trio.current_time() + timeout, entry_key(name)
         rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
         others = _clients_in(rows)
         before = others.pop(name, None)
@@ -118,7 +119,7 @@ class Clients:
         """Returns whether it was listed, and warnings."""
         check(caller, Action.ADMINISTER)
         deadline = trio.current_time() + timeout
-        done = await self._store.delete(CLIENTS + name.encode(), caller=caller, timeout=timeout)
+        done = await self._store.delete(entry_key(name), caller=caller, timeout=timeout)
         warnings = (
             await outdated_members(self._node, name, done.revision, deadline)
             if done.existed
@@ -186,7 +187,7 @@ class Clients:
                     rows, is_current = told[0] if told else {}, False
                 if (rows, is_current) != told:
                     clients = _clients_in(rows)
-                    revisions = {name: rows[CLIENTS + name.encode()].modified for name in clients}
+                    revisions = {name: rows[entry_key(name)].modified for name in clients}
                     tell(clients, revisions, is_current)
                 if told is None:
                     task_status.started()

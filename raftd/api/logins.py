@@ -19,7 +19,7 @@ import msgspec
 import trio
 
 from raftd.api.access import DAEMON, Caller
-from raftd.api.client_list import CLIENTS, Client, clients_in, is_name
+from raftd.api.client_list import Client, clients_in, is_name
 from raftd.api.login_queue import LoginQueue
 from raftd.api.publishing import RETRY_INTERVAL, TIMEOUT
 from raftd.api.recent_logins import RecentLogins
@@ -29,6 +29,7 @@ from raftd.node.admin import clocks
 from raftd.node.node import Node
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Txn
+from raftd.state_machine.kv.guards import entry_key
 from raftd.workloads import keys
 
 TOKENS = keys.TOKENS.encode()
@@ -74,14 +75,13 @@ class Logins:
         """Linearizable. A name that is not listed has no rights and no password."""
         if not is_name(name):
             return Client()
-        item = await self._store.get(CLIENTS + name.encode(), caller=_PORT, timeout=timeout)
+        item = await self._store.get(entry_key(name), caller=_PORT, timeout=timeout)
         return clients_in([(item.key, item.value)])[name] if item else Client()
 
     async def issue(self, name: str, client: Client, *, timeout: float) -> str:
         """A new token, for a client whose password was right."""
         with trio.move_on_after(timeout):  # a cluster that was just restored needs a moment
-            while self._node.feature_level < features.RELEASE_0_3:
-                await self._node.core.progressed.park()
+            await self._node.until_feature_level(features.RELEASE_0_3)
         if reason := features.refusal(features.RELEASE_0_3, self._node.feature_level):
             raise Refused(reason, code=Code.NOT_UPGRADED)
         await self._refresh_clock()

@@ -118,8 +118,7 @@ class Proposals:
     async def _send_again(self, command: ForClient, caller: Caller, deadline: float) -> bytes:
         """Repeat a command that had no effect, because feature level 4 has overtaken it."""
         with trio.move_on_at(deadline) as wait:
-            while self._node.feature_level < OnBehalfOfClient.feature_level:
-                await self._node.core.progressed.park()
+            await self._node.until_feature_level(OnBehalfOfClient.feature_level)
         if wait.cancelled_caught:
             raise errors.Busy("this node is behind the leader; ask another node")
         return await self._send_for_client(command, caller, deadline - trio.current_time())

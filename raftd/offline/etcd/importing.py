@@ -17,7 +17,6 @@ from typing import BinaryIO, NoReturn
 
 import click
 
-from raftd.api.client_list import CLIENTS
 from raftd.api.remote_leases import MAX_TTL_MS
 from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message
@@ -30,6 +29,7 @@ from raftd.state_machine.errors import OSErrors
 from raftd.state_machine.kv import leases, writers
 from raftd.state_machine.kv.commands import MAX_LEASE_KEYS
 from raftd.state_machine.kv.describe import show
+from raftd.state_machine.kv.guards import entry_key
 from raftd.state_machine.kv.intervals import VISIBLE
 from raftd.state_machine.kv.schema import event_id, revision_of
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -132,7 +132,7 @@ class EtcdSource:
         """Each gets one of the unused revisions after etcd's last."""
         clients = self._users.clients.items()
         for revision, (name, client) in enumerate(clients, self._snapshot.revision + 1):
-            key, event = CLIENTS + name.encode(), event_id(revision, 1)
+            key, event = entry_key(name), event_id(revision, 1)
             cursor.execute("INSERT INTO items VALUES (?, ?, ?, 1, 0)", (key, event, revision))
             cursor.execute(
                 "INSERT INTO events VALUES (?, ?, ?, 0, ?, 1, 0, ?, ?, ?)",
