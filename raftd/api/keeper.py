@@ -1,11 +1,13 @@
-"""Keeps the sessions of this node alive, and tells them the leader's answers: `Keeper`.
+"""Keeps the sessions of this node alive, and tells them the responses: `Keeper`.
 
-One task keeps all sessions alive, with at most one message in each tick of the shortest one. While
-there is no session, it does not exist.
+One task keeps all sessions alive. In each tick of the shortest one, it sends at most one renewal to
+the voters, and one keep-alive to the leader for sessions from before feature level 4. While there
+is no session, the task does not exist.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -16,13 +18,16 @@ from raftd.api import waiters
 from raftd.api.sessions import Held, Session
 from raftd.errors import CallFailed
 from raftd.node.node import Node
-from raftd.node.requests.lease_times import tick
+from raftd.node.requests.lease_times import GRACE, tick
+from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
 
 ANSWER_TIMEOUT = 5.0
-"""Seconds that the leader has for an answer. A late one is still of use."""
+"""Seconds that the leader or the voters have for an answer. A late one is still of use."""
 LAST_TIMEOUT = 1.0
 """Seconds that the last keep-alive before a stop may take."""
+TOLD_INTERVAL = 0.02
+"""Seconds that a stopping node allows for sending the result to its clients."""
 TOLD_AT_ONCE = 128
 """Sessions that hear of an answer in one turn of the event loop."""
 GONE = "it has ended, or was revoked"
@@ -38,6 +43,9 @@ class Keeper:
         self._is_running = False
         self._pause = trio.CancelScope()
         """Ends when the sessions must be looked at again."""
+        self._graced_until = -math.inf
+        """Until then, each renewal of direct leases asks for the grace period."""
+        node.renewals.on_announced.append(self._prepare_for_pause)
 
     def begin(self, held: Held) -> Session:
         self.lose(held.id, "it was resumed on another connection")
@@ -48,36 +56,60 @@ class Keeper:
             self._node.core.scheduler.in_task(self.run)
         return session
 
+    def adjust(self, session: Session, lease: Lease) -> None:
+        """Give a session that an earlier daemon has left the TTL and the path of its lease."""
+        session.held = Held(lease.id, lease.ttl_ms, 0, lease.direct)
+        self._pause.cancel()
+
     async def keep_all(self) -> None:
-        """Keep all sessions alive now, whether they are due or not."""
+        """Keep all sessions alive now, and direct leases for long enough to restart this node."""
+        self._graced_until = math.inf
+        if self.sessions:
+            await self._keep_now([*self.sessions.values()])
+            await trio.sleep(TOLD_INTERVAL)
+
+    async def _prepare_for_pause(self) -> None:
+        """Sessions that begin or are resumed while the other node is stopping need the grace
+        period, too."""
+        self._graced_until = max(self._graced_until, trio.current_time() + LAST_TIMEOUT)
+        await self._keep_now([each for each in self.sessions.values() if each.is_direct])
+
+    async def _keep_now(self, sessions: Sequence[Session]) -> None:
         with trio.move_on_after(LAST_TIMEOUT):
             async with trio.open_nursery() as nursery:
-                for keep_alive in self._plan([*self.sessions.values()]):
+                for keep_alive in self._plan(sessions):
                     nursery.start_soon(keep_alive)
 
     async def run(self) -> None:
         """Keep the sessions alive, as long as there are some. The first one starts this."""
         while self.sessions:
-            now_ms = self.boot_clock() * 1000
-            due = [each for each in self.sessions.values() if each.is_due(now_ms)]
-            for keep_alive in self._plan(due):
+            interval = tick(min(each.held.ttl_ms for each in self.sessions.values()))
+            for keep_alive in self._plan(self._due(interval)):
                 self._node.core.scheduler.in_task(keep_alive)
-            shortest = min(each.held.ttl_ms for each in self.sessions.values())
-            with trio.move_on_at(trio.current_time() + tick(shortest)) as self._pause:
+            with trio.move_on_at(trio.current_time() + interval) as self._pause:
                 await self._until_new_leader()
         self._is_running = False
 
+    def _due(self, interval: float) -> list[Session]:
+        """Direct leases that would be due at the next look join a renewal that is sent anyway. Ten
+        addresses then cost no more messages than one."""
+        now_ms, sessions = self.boot_clock() * 1000, self.sessions.values()
+        is_sent = any(each.is_direct and each.due_ms < now_ms for each in sessions)
+        early_ms = 1000 * interval if is_sent else 0
+        return [each for each in sessions if each.due_ms < now_ms + early_ms * each.is_direct]
+
     def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
         """The tasks that keep these alive. No holder waits for the look at the others."""
-        if sure := [each.id for each in due if not waiters.is_in_doubt(self._node, each)]:
-            yield partial(self._keep_alive, sure)
-        if len(sure) < len(due):
-            in_doubt = [each for each in due if waiters.is_in_doubt(self._node, each)]
-            yield partial(self._keep_unless_waiting, in_doubt)
+        groups: dict[tuple[bool, bool], list[Session]] = {}
+        for each in due:
+            key = each.is_direct, waiters.is_in_doubt(self._node, each)
+            groups.setdefault(key, []).append(each)
+        for (_, is_in_doubt), group in groups.items():
+            yield partial(self._keep_unless_waiting if is_in_doubt else self._keep_alive, group)
 
     async def _keep_unless_waiting(self, sessions: Sequence[Session]) -> None:
         waiting = await waiters.stuck_waiters(self._node, sessions)
-        await self._keep_alive([each.id for each in sessions if each.id not in waiting])
+        await self._keep_alive([each for each in sessions if each.id not in waiting])
 
     async def _until_new_leader(self) -> None:
         state = self._node.core.state
@@ -85,22 +117,29 @@ class Keeper:
         while state.leader is None or state.current_term == known:
             await self._node.core.roles_changed.park()
 
-    async def _keep_alive(self, sessions: Sequence[int]) -> None:
-        """Ask the leader, if there is something to ask, and tell the sessions."""
-        ids = sessions[:MAX_KEPT_ALIVE]
-        sent = self.boot_clock()
-        if ids:
-            with suppress(CallFailed):  # silence is not a loss
-                answer = await self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
-                await self._tell(ids, sent, lost_in(answer))
+    async def _keep_alive(self, sessions: Sequence[Session]) -> None:
+        """Renew these sessions, which are all direct or all not, and tell them the result."""
+        if not sessions:
+            return
+        ids = [each.id for each in sessions[:MAX_KEPT_ALIVE]]
+        sent, has_grace = self.boot_clock(), False
+        if sessions[0].is_direct:
+            has_grace = trio.current_time() < self._graced_until
+            answer = self._node.renewals.renew(ids, ANSWER_TIMEOUT, grace=has_grace)
+        else:
+            answer = self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
+        with suppress(CallFailed):  # silence is not a loss
+            await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))
 
-    async def _tell(self, ids: Sequence[int], sent: float, lost: Mapping[int, str]) -> None:
+    async def _tell(
+        self, ids: Sequence[int], sent: float, grace: float, lost: Mapping[int, str]
+    ) -> None:
         """Each session wakes a task, so thousands take several turns of the event loop."""
         for count, id_ in enumerate(ids, 1):
             if id_ in lost:
                 self.lose(id_, lost[id_])
             elif id_ in self.sessions:
-                self.sessions[id_].renew(sent)
+                self.sessions[id_].renew(sent, grace)
             if count % TOLD_AT_ONCE == 0:
                 await trio.lowlevel.checkpoint()
 

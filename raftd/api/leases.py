@@ -7,8 +7,9 @@
 
 Who holds something until a time must stop relying on it then, and nobody else gets it before. That
 time is `until_ms`, on the host's CLOCK_BOOTTIME, which goes on while the machine sleeps. It is one
-TTL after the newest keep-alive that was answered was sent. raftd.node.requests.leases has the other
-half: the leader, which ends a lease some time after that. keeper.py sends the keep-alives.
+TTL after the newest keep-alive that was answered was sent. The cluster ends a lease some time
+after that: see raftd.node.sessions for the leases of sessions, and raftd.node.requests.leases for
+all others. keeper.py sends the keep-alives.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 import trio
@@ -35,11 +36,11 @@ from raftd.api.renewal import Renewal
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
 from raftd.api.store import Store, decode_answer
-from raftd.errors import Busy, Code, Invalid, LeaseLost, Refused
+from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
-from raftd.node.requests.lease_times import MARGIN, MARGIN_PART, tick
+from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
 from raftd.state_machine.kv import queries
-from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke
+from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, SessionGrant
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 
 SESSION_TTL_MS = 15_000
@@ -85,10 +86,13 @@ class Leases:
         """Make a lease. A shorter TTL than `least_ttl_ms` becomes that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"a lease lasts 1 to {MAX_TTL_MS} ms")
+        return await self._grant_new(LeaseGrant(max(ttl_ms, self.least_ttl_ms)), caller, timeout)
+
+    async def _grant_new(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
         deadline = trio.current_time() + timeout
         while True:
             try:
-                return await self.grant_as(0, ttl_ms, caller=caller, timeout=timeout)
+                return await self._grant(grant, caller, timeout)
             except Refused as error:  # a remote client may have chosen this revision as an id
                 timeout = deadline - trio.current_time()
                 if error.code != Code.LEASE_EXISTS or timeout <= 0:
@@ -96,10 +100,13 @@ class Leases:
 
     async def grant_as(self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
         """The same with this id; 0: the revision of the grant."""
-        grant = LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease)
+        return await self._grant(LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease), caller, timeout)
+
+    async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
         sent = self._keeper.boot_clock()
         granted = await self._store.change(grant, caller=caller, timeout=timeout)
-        return Held.since(sent, lease or granted.revision, grant.ttl_ms)
+        is_direct = isinstance(grant, SessionGrant)
+        return Held.since(sent, grant.id or granted.revision, grant.ttl_ms, is_direct=is_direct)
 
     async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
         """Start the time of a lease again. This tries until it succeeds. Raises LeaseLost,
@@ -107,6 +114,30 @@ class Leases:
         (held,) = (await self.keep_all_alive([lease], caller=caller, timeout=timeout)).values()
         if isinstance(held, str):
             raise LeaseLost(lease, held)
+        return held
+
+    async def extend(self, lease: int, *, caller: Caller, timeout: float) -> Held:
+        """Like `keep_alive`, but a direct lease also gets the grace period, and needs no leader.
+        Its holder calls this before it restarts itself."""
+        deadline = trio.current_time() + timeout
+        found = await self._find_own(lease, caller, timeout)
+        if found is None:
+            raise LeaseLost(lease, keeper.GONE)
+        return await self._renew(found, caller, deadline, grace=True)
+
+    async def _renew(self, lease: Lease, caller: Caller, deadline: float, *, grace: bool) -> Held:
+        """Raises LeaseLost, CallFailed."""
+        if lease.direct:
+            send = partial(self._node.renewals.renew, [lease.id], grace=grace)
+            renewal = Renewal(self._node.core, send, self._keeper.boot_clock, tick(lease.ttl_ms))
+            sent, answer = await renewal.run(deadline)
+            sent += GRACE if grace else 0
+            renewed = Held.since(sent, lease.id, lease.ttl_ms, is_direct=True)
+            held = keeper.lost_in(answer).get(lease.id, renewed)
+        else:
+            held = (await self._keep_found([lease.id], [lease], caller, deadline))[lease.id]
+        if isinstance(held, str):
+            raise LeaseLost(lease.id, held)
         return held
 
     async def keep_all_alive(
@@ -134,17 +165,19 @@ class Leases:
         renewal = Renewal(self._node.core, send, self._keeper.boot_clock, shortest)
         sent, answer = await renewal.run(deadline)
         chosen = {each.id for each in found if each.id != each.granted}
-        held = {id_: Held.since(sent, id_, ttl_ms) for id_, ttl_ms in ttls_ms.items()}
+        held = {
+            each.id: Held.since(sent, each.id, each.ttl_ms, is_direct=each.direct) for each in found
+        }
         told = {each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen}
         return {**gone, **held, **keeper.lost_in(answer), **told}
 
     def seconds_left(self, held: Held) -> int:
         """Return the whole seconds for which a holder that counts from now may rely on the lease.
 
-        This includes half of the leader's margin, so a quick renewal gives the full TTL."""
+        This includes half of the cluster's margin, so a quick renewal gives the full TTL."""
         ttl = held.ttl_ms / 1000
         left = held.until_ms / 1000 - self._keeper.boot_clock()
-        return math.floor(min(ttl, left + min(MARGIN, ttl / MARGIN_PART) / 2))
+        return math.floor(min(ttl, left + margin(held.ttl_ms, is_direct=held.is_direct) / 2))
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
         """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""
@@ -219,12 +252,10 @@ class Leases:
         it if `has_left()`: the client has hung up. If the daemon ends the connection, for whatever
         reason, the client still relies on the lease. With `keep`, it can resume the session even
         after it has hung up, until the lease ends. A new session `with_file` goes on until nobody
-        has locked its file any more. A new one with `ttl_ms` is refused if an election could leave
-        it less than `reserve_ms`. Raises LeaseLost, CallFailed."""
+        has locked its file any more. A new one with `ttl_ms` is refused if that cannot leave its
+        client `reserve_ms` to stop. Raises LeaseLost, CallFailed."""
         if resume is None:
-            if ttl_ms is not None:
-                self._check_ttl(ttl_ms, reserve_ms)
-            held = await self.grant(ttl_ms or SESSION_TTL_MS, caller=caller, timeout=timeout)
+            held = await self._grant_new(self._session_grant(ttl_ms, reserve_ms), caller, timeout)
             if with_file:
                 await self._make_file(held.id)
         else:
@@ -240,8 +271,14 @@ class Leases:
                 if has_left() and not (keep or self._is_stopping):
                     self._give_back(held, caller)
 
-    def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
-        ttls.check_session(ttl_ms, reserve_ms, self._election_ms)
+    def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
+        """Raises Invalid."""
+        is_direct = self._node.feature_level >= SessionGrant.feature_level
+        if ttl_ms is None:
+            ttl_ms = max(SESSION_TTL_MS, self.least_ttl_ms)
+        else:
+            ttls.check_session(ttl_ms, reserve_ms, 0 if is_direct else self._election_ms)
+        return SessionGrant(ttl_ms) if is_direct and ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
 
     def _give_back(self, held: Held, caller: Caller) -> None:
         """Nobody waits for this. If it fails, the lease ends in time."""
@@ -256,11 +293,20 @@ class Leases:
 
     def resume_locked(self) -> None:
         """Keep the sessions alive whose files are locked since before this daemon was started.
-        Until its client resumes it, each is kept alive as often as the shortest would need."""
+        Until its lease has been read, each is kept alive through the leader, which is safe."""
         for lease in self.files.find():
             session = self._keeper.begin(Held(lease, self.least_ttl_ms, 0))
             session.wants_lock = True
+            self._node.core.scheduler.in_task(self._read_times, session)
             self._node.core.scheduler.in_task(self._outlast, session, DAEMON)
+
+    async def _read_times(self, session: Session) -> None:
+        while self._keeper.sessions.get(session.id) is session:
+            with suppress(CallFailed):
+                for lease in await self._look_up([session.id], keeper.ANSWER_TIMEOUT):
+                    self._keeper.adjust(session, lease)
+                return
+            await trio.sleep(FILE_INTERVAL)
 
     async def _outlast(self, session: Session, caller: Caller) -> None:
         """The client has left, but it may have passed on the lock on its file."""
@@ -279,7 +325,7 @@ class Leases:
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
         """How old the lease is can only be known after a new keep-alive."""
         deadline = trio.current_time() + timeout
-        found = await self._find_to_resume(lease, caller, timeout)
+        found = await self._find_own(lease, caller, timeout)
         if found is None or found.id != found.granted:
             raise LeaseLost(lease, keeper.GONE)
         if found.node != self._node.name:
@@ -288,14 +334,15 @@ class Leases:
         is_in_doubt = waiters.is_in_doubt(self._node, session)
         if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)
-        held = (await self._keep_found([lease], [found], caller, deadline))[lease]
-        if isinstance(held, str):
-            raise LeaseLost(lease, held)
-        return held
+        return await self._renew(found, caller, deadline, grace=False)
 
-    async def _find_to_resume(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
-        """A state that differs answers no client, but a holder must be able to go on. Whether its
-        lease lives is the leader's word."""
+    async def _find_own(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
+        """A holder must be able to continue even if this node's disk hangs, or its state has
+        diverged. The renewal that follows decides whether the lease is alive."""
+        if (direct := self._node.renewals.voter.leases.get(lease)) is not None:
+            check(caller, Action.LEASE)
+            check_owner(caller, direct)
+            return direct
         if self._node.core.health.wrong_state is not None:
             check(caller, Action.LEASE)
             query = queries.encode(queries.Leases((lease,)))
@@ -309,6 +356,10 @@ class Leases:
 
     async def keep_before_stopping(self) -> None:
         """The daemon is about to stop. Keep all sessions alive once more, so that their clients
-        have as much time as possible to resume them. From now on none is revoked."""
+        have as much time as possible to resume them. From now on none is revoked. The other nodes
+        prepare, too, because a second voter may stop before this one is back."""
         self._is_stopping = True
-        await self._keeper.keep_all()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keeper.keep_all)
+            if self._node.core.state.configuration.is_voter(self._node.name):
+                nursery.start_soon(self._node.renewals.announce)

@@ -1,4 +1,4 @@
-"""`Renewal` sends one keep-alive to the leader, and repeats it until there is a response.
+"""`Renewal` sends one keep-alive to the leader or the voters, and repeats it until they respond.
 
 A repetition does not replace the earlier attempts. If it did, a leader that is merely slow would
 never respond in time. The first response counts, together with the time at which its attempt was
@@ -39,7 +39,7 @@ class Renewal:
         self._tick = tick
         self._outcome: Promise[tuple[float, KeepAliveResponse]] = Promise()
         self._latest: Promise[KeepAliveResponse] | None = None
-        self._failure = "the leader has not responded in time"
+        self._failure = "the cluster has not responded in time"
         self._pause = trio.CancelScope()
         """Is cancelled when there is an outcome, or when the latest attempt has failed."""
 

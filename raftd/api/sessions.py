@@ -12,6 +12,9 @@ from raftd.errors import LeaseLost
 
 PART = 5
 """A lease is kept alive again after this part of its TTL."""
+SHORT_TTL_MS = 7000
+SHORT_PART = 7.5
+"""The same for a direct lease with a shorter TTL: two ticks, so that it outlasts longer pauses."""
 
 
 class Held(msgspec.Struct, frozen=True):
@@ -20,11 +23,13 @@ class Held(msgspec.Struct, frozen=True):
     id: int
     ttl_ms: int
     until_ms: int
+    is_direct: bool = False
+    """The voters renew the lease (raftd.node.sessions), and not the leader."""
 
     @classmethod
-    def since(cls, sent: float, lease: int, ttl_ms: int) -> Held:
+    def since(cls, sent: float, lease: int, ttl_ms: int, *, is_direct: bool = False) -> Held:
         """The keep-alive that was `sent` then has been answered."""
-        return cls(lease, ttl_ms, int(sent * 1000) + ttl_ms)
+        return cls(lease, ttl_ms, int(sent * 1000) + ttl_ms, is_direct)
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -41,6 +46,8 @@ class Session:
 
     def __init__(self, held: Held) -> None:
         self.held = held
+        self._sent_ms = held.until_ms - held.ttl_ms
+        """When the newest successful keep-alive was sent."""
         self.place: Place | None = None
         self.wants_lock = False
         self._lost: str | None = None
@@ -49,6 +56,10 @@ class Session:
     @property
     def id(self) -> int:
         return self.held.id
+
+    @property
+    def is_direct(self) -> bool:
+        return self.held.is_direct
 
     @property
     def until_ms(self) -> int:
@@ -62,12 +73,16 @@ class Session:
         self._news = trio.Event()
         return self.held
 
-    def is_due(self, now_ms: float) -> bool:
-        sent_ms = self.held.until_ms - self.held.ttl_ms
-        return now_ms - sent_ms > self.held.ttl_ms / PART
+    @property
+    def due_ms(self) -> float:
+        """When the next keep-alive is due, on CLOCK_BOOTTIME."""
+        ttl_ms = self.held.ttl_ms
+        is_short = self.is_direct and ttl_ms < SHORT_TTL_MS
+        return self._sent_ms + ttl_ms / (SHORT_PART if is_short else PART)
 
-    def renew(self, sent: float) -> None:
-        held = Held.since(sent, self.id, self.held.ttl_ms)
+    def renew(self, sent: float, grace: float = 0.0) -> None:
+        self._sent_ms = max(self._sent_ms, int(sent * 1000))
+        held = Held.since(sent + grace, self.id, self.held.ttl_ms, is_direct=self.is_direct)
         if held.until_ms > self.held.until_ms:  # answers may overtake each other
             self.held = held
             self._news.set()

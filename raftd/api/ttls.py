@@ -1,7 +1,8 @@
 """Which TTLs the election timeouts support: `least_ms` and `check_session`.
 
-Nobody keeps a lease alive while there is no leader. `election_ms` is the longest election timeout,
-and an election with a split vote takes two of them.
+Unless a lease is direct, nobody keeps it alive while there is no leader. `election_ms` is the
+longest election timeout, and an election with a split vote takes two of them. It is 0 for a direct
+lease.
 """
 
 from __future__ import annotations
@@ -27,6 +28,11 @@ def check_session(ttl_ms: int, reserve_ms: int, election_ms: int) -> None:
         raise Invalid(f"the time to stop must be from 0 to less than the TTL, {ttl_ms / 1000:g} s")
     if _fits(ttl_ms, reserve_ms, election_ms):
         return
+    if not election_ms:
+        raise Invalid(
+            f"a TTL of {ttl_ms / 1000:g} s, of which {reserve_ms / 1000:g} s are needed to stop,"
+            " leaves too little time to renew it: use a longer TTL or a shorter time to stop"
+        )
     remedies = []
     for longer in range(ttl_ms // 1000 * 1000 + 1000, LONG_TTL_MS + 1, 1000):
         # A client's reserve may be some ticks, which grow with the TTL.

@@ -230,7 +230,7 @@ async def _serve(
             publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
         )
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
-        nursery.start_soon(manager.feed_watchdog, lambda: node.makes_progress)
+        nursery.start_soon(manager.feed_watchdog, lambda: node.is_responsive)
         log.info(
             "%s runs raftd %s on %s, data in %s",
             config.name,

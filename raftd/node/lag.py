@@ -19,7 +19,8 @@ STUCK_TIMEOUTS = 3.5
 
 class Lag:
     """It needs no known cause: a link that loses large messages stops a node as a full disk does.
-    Time without a leader does not count, nor time in which the process did not run."""
+    Time in which the process did not run does not count, nor time without a leader, unless another
+    node is known to be ahead."""
 
     def __init__(self, core: Core, applier: Applier) -> None:
         self._state = core.state
@@ -31,6 +32,9 @@ class Lag:
         self._awaited = 0
         """The entry that was committed when `seconds` began to count."""
         self._got_stuck = trio.lowlevel.ParkingLot()
+        self._still_behind = trio.lowlevel.ParkingLot()
+        self._others_applied = 0
+        """The newest entry that another node is known to have applied."""
         self.seconds = 0.0
         self._blocked_at = -1
         """The commit index at the last look, if there were uncommitted entries."""
@@ -57,11 +61,22 @@ class Lag:
         while not self.is_stuck:
             await self._got_stuck.park()
 
+    async def until_behind(self) -> None:
+        """Wait for the next look that finds this node behind."""
+        await self._still_behind.park()
+
+    def saw_applied(self, index: int) -> None:
+        """Note that some node has applied this entry. The voters renew the sessions of a node that
+        cannot reach the leader, so that node must learn from them that it is behind."""
+        self._others_applied = max(self._others_applied, index)
+
     async def run(self) -> None:
         while True:
             await trio.sleep(self._interval)
             self._look()
             self._look_at_commits()
+            if self.seconds:
+                self._still_behind.unpark_all()
             if self.is_stuck:
                 self._got_stuck.unpark_all()
 
@@ -70,9 +85,9 @@ class Lag:
         if health.problem is not None or health.wrong_state is not None:
             self.seconds += self._interval
         elif self._applier.applied_index >= self._awaited:
-            self._awaited = max(state.commit_index, state.leader_commit)
+            self._awaited = max(state.commit_index, state.leader_commit, self._others_applied)
             self.seconds = 0.0
-        elif state.leader is not None:
+        elif state.leader is not None or self._applier.applied_index < self._others_applied:
             self.seconds += self._interval
 
     def _look_at_commits(self) -> None:

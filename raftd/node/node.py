@@ -63,6 +63,8 @@ from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
 from raftd.node.saver import Saver
+from raftd.node.sessions.expiry import Expiry
+from raftd.node.sessions.renewals import Renewals
 from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
@@ -132,9 +134,11 @@ class Node:
 
         self.writes = Writes(core, self.applier, self.peers)
         self.reads = Reads(core, self.applier, self.peers)
-        self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers)
+        self.renewals = Renewals(core, self.applier, self.reads, self.peers, self.lag)
+        self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers, self.renewals)
+        self._expiry = Expiry(core, self.applier, self.renewals, self.leases.append)
 
-        self.members = Members(core, self.peers)
+        self.members = Members(core, self.peers, self.renewals)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
         self.warnings = [warnings, self.keys.warnings]
@@ -160,6 +164,7 @@ class Node:
             forwarding,
             self.reads,
             self.leases,
+            self.renewals,
             self.status_view,
             self.leadership,
             self.degradation,
@@ -199,6 +204,9 @@ class Node:
                 self._checks,
                 self._trimming,
                 self.leases,
+                self.renewals,
+                self.renewals.voter,
+                self._expiry,
                 self.keys,
             ):
                 nursery.start_soon(part.run)
@@ -206,9 +214,15 @@ class Node:
             task_status.started()
 
     @property
+    def is_responsive(self) -> bool:
+        """Whether the algorithm is called when it asked to be. Such a node renews sessions even if
+        its disk hangs, so the watchdog must not restart it."""
+        return not self._loop.is_late
+
+    @property
     def makes_progress(self) -> bool:
-        """Whether saves finish, and the algorithm is called when it asked to be."""
-        return not (self.core.health.is_stalled or self._loop.is_late)
+        """Whether the node is responsive, and its saves finish."""
+        return self.is_responsive and not self.core.health.is_stalled
 
     @property
     def feature_level(self) -> int:

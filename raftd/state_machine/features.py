@@ -4,7 +4,8 @@
     1   checks: the state's hash stands in the log from time to time (state_hash.py)
     2   everything that release 0.2.0 adds to the log and to the state
     3   everything that release 0.3.0 adds to them, and to the messages between nodes
-    4   everything that release 0.4.0 adds to them: the check of a remote client's entry
+    4   everything that release 0.4.0 adds to them: direct leases, and the check of a remote
+        client's entry
 
 A node that supports a level supports all below it. Once every member has said what it supports, the
 leader proposes a FEATURES entry with the highest common level. The level holds from this entry on.

@@ -88,6 +88,40 @@ class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="al
     lease by that id. There are none before feature level 2."""
 
 
+SessionsAction = Literal["renew", "ask", "refuse", "list", "announce"]
+Voters = tuple[tuple[tuple[Name, Counter], ...], tuple[tuple[Name, Counter], ...]]
+"""The voters and the outgoing voters, each with its name and membership index."""
+
+
+class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions?"):
+    """A request about direct leases (raftd.node.sessions), from feature level 4 on.
+
+    renew       Renew `ids`, with the grace period if `grace` is set.
+    ask         Report the ages of `ids`.
+    refuse      The same, and never renew them again: a committed entry has closed them.
+    list        Only report which of `ids` are lost. Any member responds, however old its state is.
+    announce    Renew your own sessions with the grace period, and respond afterwards.
+    """
+
+    action: SessionsAction
+    applied_index: Counter
+    """The sender's. It tells a node that cannot reach the leader that it lags."""
+    ids: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_KEPT_ALIVE)] = ()
+    grace: bool = False
+
+
+class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions!"):
+    """`voters` are those that the responding node has applied. `lost` lists the leases that it
+    does not renew, each with the reason, or with "" if the lease no longer exists."""
+
+    voters: Voters
+    applied_index: Counter
+    lost: tuple[tuple[Counter, str], ...] = ()
+    ages_ms: tuple[int, ...] = ()
+    """For "ask" and "refuse": the time since the last renewal of each id. It is negative during a
+    grace period."""
+
+
 class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):
     """How long ago was this lease kept alive? From feature level 2 on."""
 
@@ -236,6 +270,7 @@ ClientRequest = (
     ForwardRequest
     | ReadIndexRequest
     | KeepAliveRequest
+    | SessionsRequest
     | AgeRequest
     | TransferRequest
     | ReportRequest
@@ -248,6 +283,7 @@ ClientMessage = (
     | ForwardResponse
     | ReadIndexResponse
     | KeepAliveResponse
+    | SessionsResponse
     | AgeResponse
     | TransferResponse
     | ReportResponse

@@ -63,7 +63,7 @@ async def test_a_session_lives_as_long_as_its_context(
             for _ in range(10):
                 before = session.until_ms
                 held = await session.next()
-                assert held == Held(session.id, SESSION_TTL_MS, session.until_ms)
+                assert held == Held(session.id, SESSION_TTL_MS, session.until_ms, is_direct=True)
                 assert before < held.until_ms <= (trio.current_time() + TTL) * 1000
             assert trio.current_time() - began > MOST
             assert await exists(leader, session.id)
@@ -259,13 +259,13 @@ async def test_all_sessions_share_one_message_a_second(
         host = await cluster.leader()
         leases = leases_of(host)
         asked: list[int] = []
-        keep_alive = host.node.leases.keep_alive
+        keep_alive = host.node.renewals.renew
 
-        def counted(ids: tuple[int, ...], timeout: float) -> Promise[KeepAliveResponse]:
+        def counted(ids: tuple[int, ...], timeout: float, grace) -> Promise[KeepAliveResponse]:
             asked.append(len(ids))
-            return keep_alive(ids, timeout)
+            return keep_alive(ids, timeout, grace=grace)
 
-        monkeypatch.setattr(host.node.leases, "keep_alive", counted)
+        monkeypatch.setattr(host.node.renewals, "renew", counted)
         async with trio.open_nursery() as nursery:
 
             async def hold_one() -> None:
@@ -292,9 +292,9 @@ async def test_many_sessions_hear_of_an_answer_in_several_turns(
 
     renew = Session.renew
 
-    def counted(session: Session, sent: float) -> None:
+    def counted(session: Session, sent: float, grace: float) -> None:
         told[-1] += 1
-        renew(session, sent)
+        renew(session, sent, grace)
 
     monkeypatch.setattr(Session, "renew", counted)
     trio.lowlevel.add_instrument(Turns())

@@ -6,6 +6,7 @@ import hashlib
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -124,6 +125,7 @@ class FakeNode:
         """If there are some, the algorithm's rules for them decide whether a change is refused."""
         self.drains: list[tuple[str | None, bool, bool]] = []
         self.leases = FakeLeases(self)
+        self.renewals = SimpleNamespace(on_announced=[], voter=SimpleNamespace(leases={}))
         self.problem: str | None = None
         self.pulls = 0
         self._changed = trio.Event()

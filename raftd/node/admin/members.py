@@ -23,6 +23,7 @@ from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import at_leader, attempt
+from raftd.node.sessions.renewals import Renewals
 from raftd.raft import changes, membership
 from raftd.raft import raft as algorithm
 from raftd.raft.changes import (
@@ -49,14 +50,17 @@ from raftd.wire.client_messages import MembersRequest, MembersResponse
 RETRY_INTERVAL = 0.1
 """Seconds until the next attempt, if there is no leader."""
 
+_AFFECT_VOTERS = AddMember | ReplaceMember | UseToken | PromoteMember | DemoteMember | RemoveMember
+"""Changes that alter the voters, immediately or as soon as a new member has caught up."""
 _decode_report = msgspec.msgpack.Decoder(ChangeReport).decode
 
 
 class Members:
-    def __init__(self, core: Core, peers: Peers) -> None:
+    def __init__(self, core: Core, peers: Peers, renewals: Renewals) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
+        self._renewals = renewals
 
     async def change(
         self, change: Change, *, dry_run: bool, force: bool, timeout: float
@@ -136,6 +140,9 @@ class Members:
     async def _here(self, request: MembersRequest) -> MembersResponse:
         deadline = trio.current_time() + request.timeout_ms / 1000
         change = checked(request.change)
+        if not request.dry_run and isinstance(change, _AFFECT_VOTERS):
+            with trio.move_on_after(request.timeout_ms / 2000):
+                await self._renewals.announce()
         report = await self._assess_and_change(change, request.dry_run, request.force, deadline)
         return MembersResponse(msgspec.msgpack.encode(report))
 

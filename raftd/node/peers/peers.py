@@ -43,6 +43,7 @@ from raftd.wire.client_messages import (
     FailedResponse,
     RefusedResponse,
     ReportRequest,
+    SessionsRequest,
 )
 from raftd.wire.codec import DecodeError, Envelope
 
@@ -265,10 +266,11 @@ class Peers:
         """Handle a request from a new sender, or refuse it.
 
         A report has no effect, so it is also given to a sender that cannot be saved. The report is
-        how the others learn that this node's disk is at fault, and not the network."""
-        is_report = isinstance(envelope.message, ReportRequest)
+        how the others learn that this node's disk is at fault, and not the network. Requests
+        about sessions have no durable effect either, and must not depend on a disk."""
+        is_volatile = isinstance(envelope.message, ReportRequest | SessionsRequest)
         shortest, longest = self._state.settings.election_timeout
-        deadline = trio.current_time() + (shortest / 4 if is_report else longest)
+        deadline = trio.current_time() + (shortest / 4 if is_volatile else longest)
         try:
             await self._admit(envelope, envelope.sender, deadline)
         except Unknown as error:
@@ -286,9 +288,9 @@ class Peers:
                 answer = _anonymous(answer)
             return self.versions.encode(answer)
         except (DiskFull, NotSaved) as error:
-            if isinstance(error, DiskFull) or not is_report:  # a report waits only briefly
+            if isinstance(error, DiskFull) or not is_volatile:  # these wait only briefly
                 self._say("", f"cannot save the identity of {envelope.sender}: {error}")
-            if not is_report:
+            if not is_volatile:
                 return None
             self._accepted(envelope.sender)
         return await self._answer(envelope, handler)

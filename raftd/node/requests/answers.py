@@ -13,6 +13,7 @@ from raftd.node.events.gathering import Gathering
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
+from raftd.node.sessions.renewals import Renewals
 from raftd.scheduler.promise import Promise
 from raftd.wire.client_messages import (
     AgeRequest,
@@ -25,6 +26,7 @@ from raftd.wire.client_messages import (
     ReadIndexRequest,
     ReportRequest,
     ReportResponse,
+    SessionsRequest,
     TransferRequest,
 )
 
@@ -35,6 +37,7 @@ class Answers:
         forwarding: Forwarding,
         reads: Reads,
         leases: Leases,
+        renewals: Renewals,
         status: Status,
         leadership: Leadership,
         degradation: Degradation,
@@ -45,6 +48,7 @@ class Answers:
         self._forwarding = forwarding
         self._reads = reads
         self._leases = leases
+        self._renewals = renewals
         self._status = status
         self._leadership = leadership
         self._degradation = degradation
@@ -52,7 +56,7 @@ class Answers:
         self._reseeding = reseeding
         self._events = events
 
-    def answer(self, sender: str, message: ClientMessage) -> Promise[Any]:
+    def answer(self, sender: str, message: ClientMessage) -> Promise[Any]:  # noqa: C901
         """Return the answer, or `None` if the message is not a request. Fails with an error for the
         caller."""
         promise: Promise[Any]
@@ -63,6 +67,8 @@ class Answers:
                 promise = self._reads.tickets.handle(message, sender)
             case KeepAliveRequest():
                 promise = self._leases.handle_keep_alive(message, sender)
+            case SessionsRequest():
+                promise = self._renewals.handle(message)
             case AgeRequest():
                 promise = self._leases.handle_age(message)
             case ReportRequest():

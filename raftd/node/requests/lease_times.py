@@ -9,12 +9,15 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
+from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 
 LONG_TTL_MS = 60_000
 """A lease with a longer TTL is a long lease. Changes of leader do not start its time again."""
 CLOCK_ERROR = 0.01
 """By so much may the leader's clock be faster than the holder's."""
+GRACE = 10.0
+"""Seconds by which a direct lease is extended before a planned pause: see raftd.node.sessions."""
 TICK = 1.0
 TICKS_IN_TTL = 15
 MARGIN = 1.0
@@ -42,6 +45,11 @@ def tick(ttl_ms: float) -> float:
     return min(TICK, ttl_ms / 1000 / TICKS_IN_TTL)
 
 
+def margin(ttl_ms: int, *, is_direct: bool = False) -> float:
+    """Return the seconds that a lease lasts beyond its TTL and the clock error."""
+    return tick(ttl_ms) / 2 if is_direct else min(MARGIN, ttl_ms / 1000 / MARGIN_PART)
+
+
 class LeaseTimes:
     def __init__(self, term: int, now: float) -> None:
         self.term = term
@@ -65,14 +73,15 @@ class LeaseTimes:
         return now >= self._learned + min(TICK, len(self._leases) / LEARNED_A_SECOND)
 
     def learn(self, found: LeasesFound, now: float) -> None:
-        """All leases, as they are now in this node's state."""
+        """All leases, as they are now in this node's state. Direct leases are not counted here."""
         known, renewed = self._leases, self._renewed
+        leases = [lease for lease in found.leases if not lease.direct]
         self.applied_index = found.applied_index
-        self._leases = {lease.id: lease for lease in found.leases}
-        self.tick = tick(min((lease.ttl_ms for lease in found.leases), default=math.inf))
+        self._leases = {lease.id: lease for lease in leases}
+        self.tick = tick(min((lease.ttl_ms for lease in leases), default=math.inf))
         self._learned, self._first_end = now, -math.inf
         self._renewed = {}
-        for lease in found.leases:
+        for lease in leases:
             began = renewed.get(lease.id, -math.inf)
             if lease.id not in known or known[lease.id].granted != lease.granted:
                 began = max(began, now - lease.age_ms / 1000)
@@ -129,8 +138,9 @@ class LeaseTimes:
                 self._renewed[id_] = min(now, self._renewed[id_] + gap - one)
 
     def _end(self, lease: Lease) -> float:
-        ttl = lease.ttl_ms / 1000
-        return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + min(MARGIN, ttl / MARGIN_PART)
+        """The founding lease stands for all lost leases, and one may have had the grace period."""
+        ttl = lease.ttl_ms / 1000 + (GRACE if lease.id == FOUNDING else 0)
+        return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + margin(lease.ttl_ms)
 
     def ending(self, leases: Iterable[Lease], index: int) -> None:
         """The entry `index` ends these leases."""

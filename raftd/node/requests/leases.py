@@ -14,6 +14,9 @@ never shorter:
 With "full time again", a lease of some days might never end. So the state has the age of long
 leases. The leader writes it down once a minute, more often early in its term, and whenever such a
 lease is kept alive.
+
+Direct leases have other rules (raftd.node.sessions). If a client sends an explicit keep-alive for
+one, the leader checks it like any other, and then has the voters renew the lease.
 """
 
 from __future__ import annotations
@@ -34,12 +37,13 @@ from raftd.node.requests.asking import at_known_leader, at_leader, attempt
 from raftd.node.requests.lease_times import LeaseTimes, is_long
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
+from raftd.node.sessions.renewals import Renewals
 from raftd.raft import raft as algorithm
 from raftd.raft.state import LEADER
 from raftd.scheduler.promise import Promise
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, guards, queries
-from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd
+from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd, LeaseExpire
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import (
@@ -63,7 +67,13 @@ _TIMEOUT = 5.0
 
 class Leases:
     def __init__(
-        self, core: Core, applier: Applier, reads: Reads, writes: Writes, peers: Peers
+        self,
+        core: Core,
+        applier: Applier,
+        reads: Reads,
+        writes: Writes,
+        peers: Peers,
+        renewals: Renewals,
     ) -> None:
         self._core = core
         self._state = core.state
@@ -71,6 +81,7 @@ class Leases:
         self._reads = reads
         self._writes = writes
         self._peers = peers
+        self._renewals = renewals
         self._times: LeaseTimes | None = None
         """`None` unless this node leads."""
 
@@ -106,8 +117,10 @@ class Leases:
     def handle_age(self, request: AgeRequest) -> Promise[AgeResponse]:
         if (times := self._count()) is None:
             return Promise.failed(NoQuorum(f"{self._state.name} does not lead"))
-        age_ms = times.age_ms(request.id, request.granted, trio.current_time())
-        return Promise.done(AgeResponse(age_ms))
+        voter, now = self._renewals.voter, trio.current_time()
+        if request.id in voter.leases:
+            return Promise.done(AgeResponse(max(0, int(voter.age(request.id, now) * 1000))))
+        return Promise.done(AgeResponse(times.age_ms(request.id, request.granted, now)))
 
     async def run(self) -> None:
         while True:
@@ -148,10 +161,10 @@ class Leases:
         now = trio.current_time()
         for leases in _parts(times.overdue(now)[:MAX_ENDED]):
             ended = tuple((lease.id, lease.granted) for lease in leases)
-            times.ending(leases, self._append(LeaseEnd(times.term, ended)))
+            times.ending(leases, self.append(LeaseEnd(times.term, ended)))
         for aged in _parts(times.ages(now)):
             ages = tuple((lease.id, lease.granted, age_ms) for lease, age_ms in aged)
-            self._append(LeaseAge(times.term, ages))
+            self.append(LeaseAge(times.term, ages))
 
     def handle_keep_alive(
         self, request: KeepAliveRequest, sender: str = ""
@@ -190,7 +203,10 @@ class Leases:
             leases = await self._look_up(others, read_index)
         gone = others - {lease.id for lease in leases}
         closed = [(lease.id, lease.closed) for lease in leases if lease.closed]
-        alive = (lease for lease in leases if not lease.closed)
+        alive = [lease for lease in leases if not lease.closed]
+        if direct := [lease.id for lease in alive if lease.direct]:
+            renewed = await self._renewals.renew(direct)
+            gone, closed = {*gone, *renewed.gone}, [*closed, *renewed.closed]
         chosen = [(lease.id, lease.ttl_ms) for lease in alive if lease.id != lease.granted]
         return KeepAliveResponse(tuple(gone), tuple(closed), tuple(chosen))
 
@@ -236,7 +252,7 @@ class Leases:
         for part in _parts(leases):
             ages = tuple((lease.id, lease.granted, 0) for lease in part)
             try:
-                index = self._append(LeaseAge(term, ages))
+                index = self.append(LeaseAge(term, ages))
             except (algorithm.Busy, algorithm.NotLeader) as error:
                 raise NoQuorum(str(error)) from error
             while self._leads(term) and self._state.commit_index < index:
@@ -254,7 +270,7 @@ class Leases:
         found: LeasesFound = queries.decode_answer(answer)
         return found
 
-    def _append(self, command: LeaseEnd | LeaseAge) -> int:
+    def append(self, command: LeaseEnd | LeaseAge | LeaseExpire) -> int:
         """Append a command to this node's own log, and return its index. It is never forwarded:
         another leader knows other times. Raises Busy, NotLeader."""
         payload = self._writes.encode(commands.encode(command), os.geteuid())

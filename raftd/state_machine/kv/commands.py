@@ -119,6 +119,13 @@ class LeaseGrant(BaseCommand, frozen=True, tag=13):
     id: Number = 0
 
 
+class SessionGrant(LeaseGrant, frozen=True, tag=41):
+    """Create a direct lease, which the voters renew (raftd.node.sessions). Its `id` is always the
+    revision of this entry."""
+
+    feature_level: ClassVar[int] = RELEASE_0_4
+
+
 class LeaseRevoke(BaseCommand, frozen=True, tag=14):
     """The holder no longer needs these leases: delete them, with all their keys.
 
@@ -151,6 +158,14 @@ class LeaseClose(BaseCommand, frozen=True, tag=17):
 
     id: Number
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_REASON)]
+
+
+class LeaseExpire(BaseCommand, frozen=True, tag=42):
+    """Close these direct leases, because a majority of the voters has not renewed them in time.
+    Only the leader proposes this. A lease that is closed already keeps its reason."""
+
+    feature_level: ClassVar[int] = RELEASE_0_4
+    ids: tuple[Number, ...]
 
 
 class Select(BaseCommand, frozen=True, tag=23):
@@ -253,13 +268,16 @@ class OnBehalfOfClient(OnBehalf, frozen=True, tag=40):
 Change = Put | Delete | DeletePrefix
 Read = Get | Range
 Operation = Change | Read | Txn
-LeaseCommand = LeaseGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose
+LeaseCommand = (
+    LeaseGrant | SessionGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose | LeaseExpire
+)
 Command = Put | Delete | Txn | Trim | LeaseCommand | OnBehalf | OnBehalfOfClient
 ForClient = (
     Put
     | Delete
     | Txn
     | LeaseGrant
+    | SessionGrant
     | LeaseRevoke
     | LeaseClose
     | Transaction

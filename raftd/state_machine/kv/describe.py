@@ -20,6 +20,7 @@ from raftd.state_machine.kv.commands import (
     LeaseClose,
     LeaseCommand,
     LeaseEnd,
+    LeaseExpire,
     LeaseGrant,
     LeaseRevoke,
     OnBehalf,
@@ -62,7 +63,7 @@ def in_words(command: Command | ForClient) -> str:
             return f"compact the history of etcd's clients up to revision {command.revision}"
         case Trim():
             return f"trim the history up to revision {command.revision}"
-        case LeaseGrant() | LeaseRevoke() | LeaseEnd() | LeaseAge() | LeaseClose():
+        case LeaseGrant() | LeaseRevoke() | LeaseEnd() | LeaseAge() | LeaseClose() | LeaseExpire():
             return _about_leases(command)
         case _:
             return _operation(command)
@@ -127,6 +128,8 @@ def _about_leases(command: LeaseCommand) -> str:
             return _listed(ages, ", ") or "no lease has become older"
         case LeaseClose(id_, reason):
             return f"close lease {id_}: {show(reason.encode())}"
+        case LeaseExpire(ids):
+            return f"close {_leases(ids)}, which no majority has renewed in time"
 
 
 def _leases(ids: Sequence[int]) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable
+from typing import Any
 
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
@@ -18,11 +19,13 @@ from raftd.state_machine.kv.commands import (
     LeaseClose,
     LeaseCommand,
     LeaseEnd,
+    LeaseExpire,
     LeaseGrant,
     LeaseRevoke,
+    SessionGrant,
 )
 from raftd.state_machine.kv.intervals import VISIBLE
-from raftd.state_machine.kv.queries import Keys, Lease, Leased, Leases, LeasesFound
+from raftd.state_machine.kv.queries import DirectLeases, Keys, Lease, Leased, Leases, LeasesFound
 from raftd.state_machine.state_machine import Committed
 
 FOUNDING = 0
@@ -32,10 +35,17 @@ entries. No keys belong to it. It is closed from the beginning, so nobody can ke
 only the leader ends it."""
 FOUNDING_TTL_MS = 60_000
 FOUNDING_CLOSED = "it only delays new leases, because this cluster was made from older data"
+EXPIRED = "it has expired, because its node did not reach a majority in time"
+"""Why LeaseExpire closes a lease. This text is stored, so it must never change."""
 INDEXES_PER_MS = 10
 """A new cluster begins at an index that is the time: see raftd.offline.founding."""
 
-_COLUMNS = "SELECT id, granted, ttl_ms, age_ms, closed, node, uid FROM leases"
+_COLUMNS = "SELECT * FROM leases"
+"""The last column exists only from feature level 4."""
+_INSERT = (
+    "INSERT INTO leases (id, granted, ttl_ms, age_ms, closed, node, uid, keys)"
+    " VALUES (?, ?, ?, 0, ?, ?, ?, 0)"
+)
 
 
 def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Changed:
@@ -53,6 +63,9 @@ def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Ch
         case LeaseClose(id_, reason):
             statement = "UPDATE leases SET closed = ? WHERE id = ? AND id != ?"
             existed = cursor.execute(statement, (reason, id_, FOUNDING)).rowcount > 0
+        case LeaseExpire(ids):
+            statement = "UPDATE leases SET closed = ? WHERE id = ? AND direct AND closed = ''"
+            existed = cursor.executemany(statement, ((EXPIRED, id_) for id_ in ids)).rowcount > 0
     return Changed(entry.index, existed)
 
 
@@ -68,18 +81,19 @@ def begin_anew(cursor: sqlite3.Cursor, first_index: int) -> None:
     for revision, id_ in enumerate(ids, first_index - len(ids)):
         entry = Committed(revision, 0, first_index // INDEXES_PER_MS, None)
         _end(cursor, entry, (id_,))
-    cursor.execute(
-        "INSERT INTO leases VALUES (?, ?, ?, 0, ?, '', 0, 0)",
-        (FOUNDING, first_index - 1, FOUNDING_TTL_MS, FOUNDING_CLOSED),
-    )
+    cursor.execute(_INSERT, (FOUNDING, first_index - 1, FOUNDING_TTL_MS, FOUNDING_CLOSED, "", 0))
 
 
-def find(cursor: sqlite3.Cursor, wanted: Leases | Leased, applied_index: int) -> LeasesFound | Keys:
+def find(
+    cursor: sqlite3.Cursor, wanted: Leases | DirectLeases | Leased, applied_index: int
+) -> LeasesFound | Keys:
     if isinstance(wanted, Leased):
         statement = f"SELECT key FROM items WHERE lease = ? AND lease != 0 AND {VISIBLE}"  # noqa: S608
         keys = cursor.execute(statement, (wanted.lease,))
         return Keys(frozenset(key for (key,) in keys), applied_index)
-    if wanted.ids is None:
+    if isinstance(wanted, DirectLeases):
+        rows = cursor.execute(f"{_COLUMNS} WHERE direct ORDER BY id").fetchall()
+    elif wanted.ids is None:
         rows = cursor.execute(f"{_COLUMNS} ORDER BY id").fetchall()
     else:
         statement = f"{_COLUMNS} WHERE id = ?"
@@ -88,9 +102,10 @@ def find(cursor: sqlite3.Cursor, wanted: Leases | Leased, applied_index: int) ->
     return LeasesFound(tuple(map(_lease, rows)), applied_index)
 
 
-def _lease(row: tuple[int, int, int, int, str, str, int]) -> Lease:
-    node, client, privileged = writers.parts(row[5])
-    return Lease(*row[:5], node, row[6], client, privileged)
+def _lease(row: tuple[Any, ...]) -> Lease:
+    id_, granted, ttl_ms, age_ms, closed, writer, uid, _keys, *direct = row
+    node, client, privileged = writers.parts(writer)
+    return Lease(id_, granted, ttl_ms, age_ms, closed, node, uid, client, privileged, any(direct))
 
 
 def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Changed:
@@ -100,13 +115,13 @@ def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Chang
             "this cluster was made from older data about a minute ago, and grants no lease yet:"
             " somebody may still hold one that it does not know",
         )
-    id_ = grant.id or entry.index
+    is_direct = isinstance(grant, SessionGrant)
+    id_ = entry.index if is_direct else grant.id or entry.index
     if _exists(cursor, id_):
         raise TooMuch(Code.LEASE_EXISTS, f"lease {id_} exists already")
-    cursor.execute(
-        "INSERT INTO leases VALUES (?, ?, ?, 0, '', ?, ?, 0)",
-        (id_, entry.index, grant.ttl_ms, entry.node, entry.uid),
-    )
+    cursor.execute(_INSERT, (id_, entry.index, grant.ttl_ms, "", entry.node, entry.uid))
+    if is_direct:
+        cursor.execute("UPDATE leases SET direct = 1 WHERE id = ?", (id_,))
     return Changed(entry.index, existed=False)
 
 

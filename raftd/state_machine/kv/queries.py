@@ -95,6 +95,10 @@ class Leases(msgspec.Struct, frozen=True, array_like=True, tag=18):
     ids: tuple[Number, ...] | None = None
 
 
+class DirectLeases(msgspec.Struct, frozen=True, array_like=True, tag=43):
+    """All leases that the voters renew. Only from feature level 4."""
+
+
 class Locks(msgspec.Struct, frozen=True, array_like=True, tag=19):
     """Who has this lock, or each lock, and who waits for it? With `below`, it asks for the locks
     whose names begin with this one and a slash."""
@@ -146,7 +150,7 @@ class Several(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 OfIntervals = Select | Transaction | Recall
-OfLeases = Leases | Leased | Locks | Queue
+OfLeases = Leases | DirectLeases | Leased | Locks | Queue
 Query = (
     Get
     | Several
@@ -256,7 +260,8 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, tag=5):
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`granted`: the revision that made it, for user `uid` on `node`. `closed`: why it cannot be
     kept alive any more, or "". `age_ms` is only known for long leases. `client`: the remote
-    client that made it, or "". `privileged`: `uid` is the daemon's own user on `node`."""
+    client that made it, or "". `privileged`: `uid` is the daemon's own user on `node`. `direct`:
+    the voters renew it, and not the leader."""
 
     id: int
     granted: int
@@ -267,6 +272,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     uid: int
     client: str = ""
     privileged: bool = False
+    direct: bool = False
 
 
 class LeasesFound(msgspec.Struct, frozen=True, array_like=True, tag=8):

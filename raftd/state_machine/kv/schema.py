@@ -12,6 +12,7 @@
   this revision, and after each later one, can still be read.
 * `leases` has each lease that exists. A key never has another one: when a lease ends, its keys are
   deleted. It has at most `keys` of them: puts add to that number, deletions leave it as it is.
+  From feature level 4, `direct` is 1 if the voters renew the lease (raftd.node.sessions).
 
 writers.py explains the columns `uid` and `node`.
 
@@ -62,6 +63,10 @@ UPDATE trimmed SET revision = ifnull(
 """  # noqa: S608
 UPGRADES: Mapping[int, Sequence[str]] = {
     features.RELEASE_0_2: (_TRIM_FIRST_RELEASE,),
+    features.RELEASE_0_4: (
+        "ALTER TABLE leases ADD COLUMN direct INTEGER NOT NULL DEFAULT 0",
+        "CREATE INDEX direct_leases ON leases (id) WHERE direct",
+    ),
 }
 """What each feature level changes. TABLES stays as it was released."""
 

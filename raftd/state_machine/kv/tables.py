@@ -56,6 +56,7 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.kv.queries import (
     Answer,
+    DirectLeases,
     Following,
     History,
     Latest,
@@ -77,7 +78,7 @@ from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_
 from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
-_QUICK = encode(Get(b""))[1:2], encode(Several(()))[1:2], encode(Latest(0))[1:2]
+_QUICK = tuple(encode(each)[1:2] for each in (Get(b""), Several(()), Latest(0), DirectLeases()))
 _QUICK_PAST = encode(Past(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
@@ -145,7 +146,7 @@ class KeyValueTables:
                 answer = history.touched(cursor, wanted, applied_index)
             case Span():
                 answer = history.span(cursor, wanted)
-            case Leases() | Leased():
+            case Leases() | DirectLeases() | Leased():
                 answer = leases.find(cursor, wanted, applied_index)
             case Locks() | Queue():
                 answer = locks.find(cursor, wanted, applied_index)

@@ -25,10 +25,13 @@ class Leases:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
         return _held(await self._leases.grant(ttl_ms, caller=call.caller, timeout=timeout))
 
-    async def keep_alive(self, call: Call, lease: int, timeout_ms: int | None) -> Reply:
+    async def keep_alive(
+        self, call: Call, lease: int, grace: bool | None, timeout_ms: int | None
+    ) -> Reply:
         within("lease", lease)
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        return _held(await self._leases.keep_alive(lease, caller=call.caller, timeout=timeout))
+        renew = self._leases.extend if grace else self._leases.keep_alive
+        return _held(await renew(lease, caller=call.caller, timeout=timeout))
 
     async def revoke(self, call: Call, lease: int, timeout_ms: int | None) -> Reply:
         within("lease", lease)
@@ -103,8 +106,9 @@ class Leases:
 def _fields(found: Lease | Claim) -> Reply:
     fields = msgspec.structs.asdict(found) | {"closed": found.closed or None}
     fields.pop("privileged", None)
-    if not fields.get("client"):
-        fields.pop("client", None)
+    for optional in ("client", "direct"):
+        if not fields.get(optional):
+            fields.pop(optional, None)
     return fields
 
 
@@ -114,6 +118,8 @@ def _held(held: Held) -> Reply:
 
 def _state(session: Session) -> Reply:
     held, place = _held(session.held), session.place
+    if session.is_direct:
+        held = {**held, "direct": True}
     if place is None:
         return held
     return {**held, "waiting": place.before} if place.before else {**held, "token": place.token}

@@ -1,0 +1,59 @@
+"""`Ballot`: sends one request to all voters, and counts their responses as they arrive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from raftd.node.lag import Lag
+from raftd.raft import quorum
+from raftd.raft.configuration import Configuration
+from raftd.scheduler.promise import Promise
+from raftd.wire.client_messages import SessionsResponse, Voters
+
+
+class Ballot:
+    """`calls` has the pending response of each voter. Each of them has its own timeout."""
+
+    def __init__(self, calls: dict[str, Promise[SessionsResponse]], lag: Lag) -> None:
+        self._lag = lag
+        self._waiting = len(calls)
+        self._arrived = trio.lowlevel.ParkingLot()
+        self._responses: dict[Voters, dict[str, SessionsResponse]] = {}
+        """Responses count together only if they list the same voters."""
+        self.lost: dict[int, str] = {}
+        """The leases that any voter reports as lost, with the reason; "" if a lease is gone."""
+        for name, call in calls.items():
+            call.when_done(partial(self._take, name))
+
+    def _take(self, name: str, call: Promise[SessionsResponse]) -> None:
+        self._waiting -= 1
+        if call.error is None:
+            response = call.result()
+            self._responses.setdefault(response.voters, {})[name] = response
+            self.lost |= response.lost
+            self._lag.saw_applied(response.applied_index)
+        self._arrived.unpark_all()
+
+    @property
+    def responses(self) -> list[SessionsResponse]:
+        return [each for group in self._responses.values() for each in group.values()]
+
+    def has_majority(self, agrees: Callable[[SessionsResponse], bool] = lambda _: True) -> bool:
+        """Whether a majority has responded and `agrees`; both halves if the voters are joint."""
+        for (voters, outgoing), group in self._responses.items():
+            members = Configuration(tuple(dict(voters)), tuple(dict(outgoing)))
+            names = {name for name, response in group.items() if agrees(response)}
+            if quorum.has_majority(members, names.__contains__):
+                return True
+        return False
+
+    async def until(self, is_enough: Callable[[], bool]) -> bool:
+        """Wait until `is_enough()`. Return False if all calls end before that."""
+        while not is_enough():
+            if not self._waiting:
+                return False
+            await self._arrived.park()
+        return True

@@ -1,0 +1,126 @@
+"""`Renewals`: renews direct leases for this node's clients, and answers other nodes about them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterable
+
+import trio
+
+from raftd.errors import NoQuorum
+from raftd.node.applying.applier import Applier
+from raftd.node.core import Core
+from raftd.node.lag import Lag
+from raftd.node.peers.peers import Peers
+from raftd.node.requests.asking import ask, attempt
+from raftd.node.requests.reads import Reads
+from raftd.node.sessions.ballot import Ballot
+from raftd.node.sessions.voter import Voter
+from raftd.scheduler.promise import Promise
+from raftd.wire.client_messages import (
+    MAX_KEPT_ALIVE,
+    KeepAliveResponse,
+    SessionsAction,
+    SessionsRequest,
+    SessionsResponse,
+)
+
+CALL_TIMEOUT = 5.0
+"""Seconds that a voter has for a response. A late one is still of use, and a call that times out
+makes the transport give up a connection that would have survived a short outage."""
+UNANSWERED_LIMIT = 0.5
+"""After so many seconds without a majority's response, this node sends only empty requests."""
+ANNOUNCE_TIMEOUT = 1.0
+"""The most seconds for which a stop or a change of voters waits for the other nodes."""
+
+
+class Renewals:
+    def __init__(self, core: Core, applier: Applier, reads: Reads, peers: Peers, lag: Lag) -> None:
+        self._core = core
+        self._state = core.state
+        self._applier = applier
+        self._peers = peers
+        self._lag = lag
+        self.voter = Voter(core, applier, reads)
+        self.on_announced: list[Callable[[], Awaitable[None]]] = []
+        """Called when the voters may be about to pause. Renews sessions with the grace period."""
+        self._unanswered_since = math.inf
+
+    def renew(
+        self, ids: Iterable[int], timeout: float = CALL_TIMEOUT, *, grace: bool = False
+    ) -> Promise[KeepAliveResponse]:
+        """Renew direct leases for their TTL, plus the grace period if `grace`. Fails with NoQuorum;
+        nobody may then rely on them for longer than before."""
+        return attempt(self._core, self._renew, tuple(ids), timeout, grace)
+
+    async def _renew(self, ids: tuple[int, ...], timeout: float, grace: bool) -> KeepAliveResponse:
+        """A node that can send but not receive would keep its leases alive permanently, although
+        their holders have stopped. So it first checks that responses arrive."""
+        self._unanswered_since = min(self._unanswered_since, trio.current_time())
+        with trio.move_on_after(timeout):
+            if trio.current_time() - self._unanswered_since > UNANSWERED_LIMIT:
+                await self._majority(self.send("renew", ()))
+            lost = await self._majority(self.send("renew", ids, grace=grace))
+            gone = tuple(id_ for id_, why in lost.items() if not why)
+            return KeepAliveResponse(gone, tuple(pair for pair in lost.items() if pair[1]))
+        raise NoQuorum("no majority of the voters has responded in time")
+
+    async def _majority(self, ballot: Ballot) -> dict[int, str]:
+        """Return the leases that are lost. Raises NoQuorum."""
+        if not await ballot.until(ballot.has_majority):
+            raise NoQuorum("no majority of the voters responds")
+        self._unanswered_since = math.inf
+        return ballot.lost
+
+    def send(self, action: SessionsAction, ids: Iterable[int], *, grace: bool = False) -> Ballot:
+        """Send a request to all voters that this node knows."""
+        members = self._state.configuration
+        request = SessionsRequest(action, self._applier.applied_index, tuple(ids), grace)
+        return self._send_to(filter(members.is_voter, members.members), request)
+
+    def _send_to(self, names: Iterable[str], request: SessionsRequest) -> Ballot:
+        calls = {
+            name: self.handle(request)
+            if name == self._state.name
+            else ask(self._peers, name, request, SessionsResponse, CALL_TIMEOUT)
+            for name in names
+        }
+        return Ballot(calls, self._lag)
+
+    def handle(self, request: SessionsRequest) -> Promise[SessionsResponse]:
+        self._lag.saw_applied(request.applied_index)
+        if request.action == "announce":
+            return attempt(self._core, self._prepare_for_pause)
+        return self.voter.handle(request)
+
+    # ---- planned pauses
+
+    async def announce(self) -> None:
+        """Have all nodes renew their sessions with the grace period, because this voter is about to
+        stop, or the voters are about to change. No majority may respond for a while after that."""
+        owners = {lease.node for lease in self.voter.leases.values() if not lease.closed}
+        names = filter(owners.__contains__, self._state.configuration.members)
+        ballot = self._send_to(names, SessionsRequest("announce", self._applier.applied_index))
+        with trio.move_on_after(ANNOUNCE_TIMEOUT):
+            await ballot.until(lambda: False)
+
+    async def _prepare_for_pause(self) -> SessionsResponse:
+        for renew in self.on_announced:
+            await renew()
+        return SessionsResponse(((), ()), self._applier.applied_index)
+
+    # ---- a voter that cannot apply
+
+    async def run(self) -> None:
+        """While this node lags, ask the other members which leases are lost. Otherwise two lagging
+        voters could renew a revoked lease indefinitely, while the lock has a new holder."""
+        while True:
+            await self._lag.until_behind()
+            if ids := sorted(self.voter.ids)[:MAX_KEPT_ALIVE]:
+                self._core.scheduler.in_task(self._ask_for_losses, ids)
+
+    async def _ask_for_losses(self, ids: list[int]) -> None:
+        request = SessionsRequest("list", self._applier.applied_index, tuple(ids))
+        ballot = self._send_to(self._state.configuration.members, request)
+        await ballot.until(lambda: bool(ballot.lost.keys() & self.voter.ids))
+        self.voter.refuse(ballot.lost)

@@ -1,0 +1,177 @@
+"""`Voter`: one voter's record of when it last renewed each direct lease.
+
+Requests are answered from memory, so that a hanging disk does not delay them. A voter renews
+nothing and reports no ages unless its copy of the leases is recent enough:
+
+* After its start, it waits for one linearizable read. It may have refused a lease before.
+* It waits while its log has a change of voters that is newer than the copy. A committed change is
+  in the logs of a majority, so the former voters cannot renew anything afterwards.
+
+After its start and after a change of voters, it cannot know what was promised. It then assumes that
+each existing lease has just been renewed with the grace period.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+
+import trio
+
+from raftd.errors import CallFailed, NoQuorum
+from raftd.node.applying.applier import Applier
+from raftd.node.core import Core
+from raftd.node.requests.lease_times import CLOCK_ERROR, GRACE
+from raftd.node.requests.reads import Reads
+from raftd.raft.configuration import Configuration
+from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
+from raftd.state_machine.kv import queries
+from raftd.state_machine.kv.leases import EXPIRED
+from raftd.state_machine.kv.queries import Lease, LeasesFound
+from raftd.state_machine.state_hash import context_of
+from raftd.wire.client_messages import SessionsRequest, SessionsResponse, Voters
+
+READ_TIMEOUT = 5.0
+REFRESH_INTERVALS = (0.05, 1.0)
+"""The least and the most seconds between two reads of the leases, while entries are applied."""
+READ_A_SECOND = 2000
+"""How many leases are read in a second at most, within those intervals."""
+_GRACE = GRACE * (1 + CLOCK_ERROR)
+_QUERY = queries.encode(queries.DirectLeases())
+
+
+def voters_of(members: Configuration) -> Voters:
+    """Return both halves, with membership indexes, because a name can be used again."""
+    return (
+        tuple((name, members.since.get(name, 0)) for name in members.voters),
+        tuple((name, members.since.get(name, 0)) for name in members.outgoing_voters),
+    )
+
+
+class Voter:
+    """Learners keep the copy, too, because they can become voters at any time."""
+
+    def __init__(self, core: Core, applier: Applier, reads: Reads) -> None:
+        self._core = core
+        self._state = core.state
+        self._applier = applier
+        self._reads = reads
+        self.leases: dict[int, Lease] = {}
+        """The direct leases as they were after the entry `_index`."""
+        self._index = -1
+        self._voters: Voters = (), ()
+        """The voters after that entry."""
+        self._has_started = False
+        """The copy is as new as a linearizable read after this node's start."""
+        self.refreshed = trio.lowlevel.ParkingLot()
+        self._renewed: dict[int, float] = {}
+        """When each lease was last renewed here, plus any grace period. It never decreases."""
+        self._refused: dict[int, str] = {}
+        """Leases that are known to be lost although the copy may not show it, with the reasons."""
+
+    # ---- requests
+
+    def handle(self, request: SessionsRequest) -> Promise[SessionsResponse]:
+        """Fails with NoQuorum if the copy of the leases is too old."""
+        if request.action != "list" and not self._is_settled:
+            return Promise.failed(NoQuorum(f"{self._state.name} is not up to date"))
+        now, ids = trio.current_time(), request.ids
+        if request.action == "refuse":
+            self.refuse({id_: self._why_lost(id_) or EXPIRED for id_ in ids})
+        lost = {id_: why for id_ in ids if (why := self._why_lost(id_)) is not None}
+        ages_ms: tuple[int, ...] = ()
+        if request.action == "renew":
+            self._renew({*ids} - lost.keys(), now + _GRACE if request.grace else now)
+        elif request.action != "list":
+            ages_ms = tuple(math.floor(self.age(id_, now) * 1000) for id_ in ids)
+        applied = self._applier.applied_index
+        return Promise.done(SessionsResponse(self._voters, applied, (*lost.items(),), ages_ms))
+
+    def _renew(self, ids: set[int], time: float) -> None:
+        for id_ in ids:
+            self._renewed[id_] = max(self._renewed.get(id_, time), time)
+
+    def refuse(self, lost: dict[int, str]) -> None:
+        """Never renew these leases again. Committed entries have closed or ended them."""
+        self._refused |= lost
+
+    def age(self, id_: int, now: float) -> float:
+        """Return the seconds since the last renewal; negative during a grace period. A lease that
+        was never renewed here counts from when it is first seen, because its grant is a promise."""
+        return now - self._renewed.setdefault(id_, now)
+
+    @property
+    def ids(self) -> set[int]:
+        """All leases that this voter might renew, also those that are newer than its copy."""
+        return self._renewed.keys() - self._refused.keys()
+
+    @property
+    def grace_left(self) -> float:
+        """For how many more seconds a grace period delays the expiry of some lease."""
+        now = trio.current_time()
+        return max(0.0, max(self._renewed.values(), default=now) - now)
+
+    def _why_lost(self, id_: int) -> str | None:
+        """Return the reason; "" if the lease no longer exists, and None if it can be renewed. An id
+        is the index of the grant, so a larger one than `_index` is not known here yet."""
+        lease = self.leases.get(id_)
+        if lease is None and id_ <= self._index:
+            return ""
+        return lease.closed if lease and lease.closed else self._refused.get(id_)
+
+    @property
+    def _is_settled(self) -> bool:
+        """A snapshot that is newer than the copy could hide a change of voters."""
+        known = self._state.configurations
+        later = (voters_of(members) for index, members in known if index > self._index)
+        is_recent = self._has_started and known[0][0] <= self._index
+        return is_recent and all(each == self._voters for each in later)
+
+    # ---- the copy of the leases
+
+    async def run(self) -> None:
+        while context_of(self._core.machine).level < features.RELEASE_0_4:
+            await self._core.progressed.park()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._start)
+            nursery.start_soon(self._follow)
+
+    async def _start(self) -> None:
+        while not self._has_started:
+            with suppress(CallFailed):
+                if await self.refresh(stale=False):
+                    self._renew({*self.leases}, trio.current_time() + _GRACE)
+                    self._has_started = True
+            await trio.sleep(REFRESH_INTERVALS[0])
+
+    async def _follow(self) -> None:
+        least, most = REFRESH_INTERVALS
+        while True:
+            await self._applier.when_applied(self._index + 1)
+            with suppress(CallFailed):
+                await self.refresh()
+            await trio.sleep(min(most, max(least, len(self.leases) / READ_A_SECOND)))
+
+    async def refresh(self, *, stale: bool = True) -> bool:
+        """Read the leases from this node's state. Return whether the copy is now at least as new as
+        that read. Raises CallFailed."""
+        answer = await self._reads.read(_QUERY, stale=stale, timeout=READ_TIMEOUT)
+        found: LeasesFound = queries.decode_answer(answer)
+        is_trusted = self._core.health.wrong_state is None
+        if is_trusted and found.applied_index >= max(self._index, self._state.configurations[0][0]):
+            self._learn(found, trio.current_time())
+            self.refreshed.unpark_all()
+        return self._index >= found.applied_index
+
+    def _learn(self, found: LeasesFound, now: float) -> None:
+        known, before, index = self._state.configurations, self._index, found.applied_index
+        self._index = index
+        self.leases = {lease.id: lease for lease in found.leases}
+        ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
+        self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
+        self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
+        passed = [voters_of(members) for at, members in known if before < at <= index]
+        if known[0][0] > before or any(each != self._voters for each in passed):
+            self._voters = passed[-1]
+            self._renew({*self.leases}, now + _GRACE)
