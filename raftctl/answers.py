@@ -62,6 +62,7 @@ class Status(TypedDict):
     joint: bool
     removed: bool
     findings: NotRequired[list[Finding]]
+    grace_ms: NotRequired[int]
 
 
 class Quorum(TypedDict):

@@ -97,6 +97,9 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     ]
     if not status["members"] or status.get("removed"):  # this node cannot know these answers
         del answers[1:4]
+    if grace_ms := status.get("grace_ms"):
+        delay = f"up to {units.duration(grace_ms)} slower than usual"
+        answers.append(("Failover", Cell(f"{delay}, after a restart or a change of voters")))
     return table.fields(answers, width, paint)
 
 

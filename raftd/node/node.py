@@ -151,7 +151,9 @@ class Node:
             self.recorder.unplanned_elections,
         )
         write_test = WriteTest(core, self.writes)
-        self.status_view = Status(core, self.applier, self.peers, examination, self.lag, write_test)
+        self.status_view = Status(
+            core, self.applier, self.peers, examination, self.lag, write_test, self.renewals.voter
+        )
         self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag)
         self.history = History(core, self.applier, self.snapshots)

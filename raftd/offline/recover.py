@@ -160,7 +160,8 @@ def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     if others := [name for name in plan.members if name != plan.node]:
         excluded = [
             ("Excluded", f"{', '.join(others)}. Do not recover these too, because each of them"),
-            ("", "would become another cluster, with other data"),
+            ("", "would become another cluster, with other data. Stop them first: a"),
+            ("", "majority of them would keep its services running beside the new ones"),
         ]
     rows = [
         *excluded,

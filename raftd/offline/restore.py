@@ -81,6 +81,9 @@ def restore(
     the command to run there. The nodes must be stopped and have no data. They form a new cluster
     with a new id and the data of the backup.
 
+    Stop all nodes of the old cluster first. As long as a majority of them runs, they keep their
+    services and addresses running, even if they have no leader and accept no writes.
+
     The log of the new cluster begins at a much higher entry than the old one ended, so that no
     revision is ever used twice. All hosts must begin at the same entry. Nodes that do not refuse
     each other.

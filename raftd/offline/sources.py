@@ -99,3 +99,4 @@ class BackupSource:
 
     def report(self, target: Path) -> None:
         click.echo(f"Restored all entries up to {self.about.last_included_index} to {target}.")
+        click.echo("Stop all nodes of the old cluster first, or a service could run in both.")

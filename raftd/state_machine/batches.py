@@ -132,6 +132,9 @@ class Batches:
             finally:
                 self._connection.rollback()  # does nothing after COMMIT
             self.unflushed, self._results = [], []
+            # The first read after a commit writes to SQLite's memory-mapped index. That blocks on a
+            # frozen file system, so it is not left to the event loop.
+            database.position(self._connection)
 
     def keep(self, context: bytes) -> None:
         """Store `context`. This writes even if it is the same, for which SQLite needs a change."""

@@ -45,14 +45,21 @@ def test_the_advice_works(ttl, stop):
     check(ttl, stop, int(advice[2]))
 
 
-async def test_a_refused_session_leaves_no_lease(autojump_clock, tmp_path):
-    async with running(tmp_path, raft=CALM) as cluster:
+@pytest.mark.parametrize(
+    ("level", "most_ms", "refusal"),
+    [
+        (3, 2000, "does not outlast an election, which can take 4 s"),
+        (4, 6000, "leaves too little time to renew it"),
+    ],
+)
+async def test_a_refused_session_leaves_no_lease(autojump_clock, tmp_path, level, most_ms, refusal):
+    async with running(tmp_path, raft=CALM, feature_level=level) as cluster:
         leases = leases_of(await cluster.leader())
-        with pytest.raises(Invalid, match="does not outlast an election, which can take 4 s"):
+        with pytest.raises(Invalid, match=refusal):
             await leases.session(
-                caller=Caller(USER), ttl_ms=9000, reserve_ms=3000, timeout=5
+                caller=Caller(USER), ttl_ms=9000, reserve_ms=most_ms + 500, timeout=5
             ).__aenter__()
-        async with leases.session(caller=Caller(USER), ttl_ms=9000, reserve_ms=1000, timeout=5):
+        async with leases.session(caller=Caller(USER), ttl_ms=9000, reserve_ms=most_ms, timeout=5):
             assert [
                 each.ttl_ms
                 for each in await leases.list(stale=False, caller=Caller(USER), timeout=5)

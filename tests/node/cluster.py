@@ -17,6 +17,7 @@ from raftd.node.node import Node
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role, Settings
 from raftd.scheduler.promise import Promise
+from raftd.state_machine import features
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.sqlite import SqliteState
@@ -385,6 +386,7 @@ async def running(
     priorities: dict[str, int] | None = None,
     started: tuple[str, ...] = (),
     weather: Weather | None = None,
+    feature_level: int = features.SUPPORTED,
 ) -> AsyncIterator[Cluster]:
     """`started`: who starts at once, if not all."""
     names = [f"n{number}" for number in range(1, count + 1)]
@@ -395,6 +397,7 @@ async def running(
         log_tail_bytes,
         history_bytes=history_bytes,
         history_age=history_age,
+        feature_level=feature_level,
     )
     async with trio.open_nursery() as nursery:
         cluster = Cluster(directory, nursery, names, settings, segment_bytes, weather or Weather())

@@ -86,6 +86,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The expected and the last time of a write to the log."""
     links_ms: dict[str, int] = {}
     """The results of a probe, if one was requested."""
+    grace_ms: int = 0
+    """For how much longer a grace period delays the expiry of sessions (raftd.node.sessions)."""
 
     @property
     def rank(self) -> int:
@@ -158,6 +160,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     """the asked node is no longer a member"""
     findings: tuple[Finding, ...] = ()
     """the worst come first"""
+    grace_ms: int = 0
+    """by how much a restart or a change of voters could delay a failover that began now"""
 
 
 class QuorumReport(msgspec.Struct, frozen=True):

@@ -16,6 +16,7 @@ from raftd.node.diagnosis.examination import Examination
 from raftd.node.diagnosis.members import Diagnosis, wrong_clocks
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
+from raftd.node.sessions.voter import Voter
 from raftd.quantities import duration
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
@@ -39,6 +40,7 @@ class Status:
         examination: Examination,
         lag: Lag,
         write_test: WriteTest,
+        voter: Voter,
     ) -> None:
         self._core = core
         self._state = core.state
@@ -48,6 +50,7 @@ class Status:
         self._examination = examination
         self._lag = lag
         self._write_test = write_test
+        self._voter = voter
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
         self._leader_since_ms: int | None = None
@@ -136,6 +139,7 @@ class Status:
             failures=self._health.backoff.failures,
             save_ms=int(self._health.expected_save_s * 1000),
             last_save_ms=int(self._health.last_save_s * 1000),
+            grace_ms=int(self._voter.grace_left * 1000),
         )
 
     def _now_ms(self) -> int:
@@ -217,6 +221,7 @@ class Status:
             members=_with_clocks(members, reports, own.time_ms),
             joint=configuration.is_joint,
             removed=state.is_removed,
+            grace_ms=max(each.grace_ms for each in reports.values()),
         )
 
     def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str | None:

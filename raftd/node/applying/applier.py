@@ -72,6 +72,9 @@ class Applier:
         self._readers: list[tuple[int, int, Promise[None]]] = []
         self._reader_count = 0
         self._flushes = False
+        self.has_sessions = False
+        """Whether there are direct leases. A write in the event loop would then interrupt their
+        renewals if the disk began to hang at that moment, so a thread does each flush."""
         self._tell_level()
 
     def advance(self, commit_index: int) -> None:
@@ -260,7 +263,7 @@ class Applier:
         self._flushes = False
 
     async def _flush(self) -> None:
-        if self._is_quick:
+        if self._is_quick and not self.has_sessions:
             self._machine.flush()
         else:
             await self._in_thread(self._machine.flush)

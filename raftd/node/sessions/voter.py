@@ -109,6 +109,8 @@ class Voter:
     @property
     def grace_left(self) -> float:
         """For how many more seconds a grace period delays the expiry of some lease."""
+        if self.leases and not self._has_started:
+            return _GRACE
         now = trio.current_time()
         return max(0.0, max(self._renewed.values(), default=now) - now)
 
@@ -168,6 +170,7 @@ class Voter:
         known, before, index = self._state.configurations, self._index, found.applied_index
         self._index = index
         self.leases = {lease.id: lease for lease in found.leases}
+        self._applier.has_sessions = bool(self.leases)
         ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
         self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
