@@ -44,6 +44,7 @@ from raftd.wire.client_messages import (
     RefusedResponse,
     ReportRequest,
     SessionsRequest,
+    SessionsResponse,
 )
 from raftd.wire.codec import DecodeError, Envelope
 
@@ -198,7 +199,12 @@ class Peers:
         return not isinstance(envelope.message, RefusedResponse)
 
     async def _check_answer(self, peer: str, envelope: Envelope, deadline: float) -> AnyMessage:
-        """Handle an answer from a new sender, or a refusal. Raises Unreachable, PeerRefused."""
+        """Handle an answer from a new sender, or a refusal. Raises Unreachable, PeerRefused.
+
+        A response about sessions also counts if the sender cannot be saved, as a request does."""
+        if is_volatile := isinstance(envelope.message, SessionsResponse):
+            shortest, _ = self._state.settings.election_timeout
+            deadline = min(deadline, trio.current_time() + shortest / 4)
         try:
             await self._admit(envelope, peer, deadline)
         except OtherIdExpected as error:
@@ -212,7 +218,8 @@ class Peers:
                 self._refuse(peer, str(error))
             raise Unreachable(str(error)) from error
         except (DiskFull, NotSaved) as error:
-            raise Unreachable(f"cannot save the identity of {peer}: {error}") from error
+            if not is_volatile:
+                raise Unreachable(f"cannot save the identity of {peer}: {error}") from error
         if isinstance(envelope.message, RefusedResponse):
             self._refused_by(peer, envelope.message.reason)
             await self.note_removal(envelope.message.removed_at)
