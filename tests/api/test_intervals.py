@@ -228,6 +228,7 @@ async def test_a_chosen_id_neither_blocks_a_grant_nor_revives_a_session(autojump
             assert session.id == taken + 1
             await api.store.change(LeaseRevoke((session.id,)), **ROOT)
             await api.remote_leases.grant(30_000, session.id, **REMOTE)
+            await trio.sleep(0.1)  # the voters read their leases at intervals
             with pytest.raises(errors.LeaseLost):
                 await api.leases.keep_before_stopping(), await session.next()
 

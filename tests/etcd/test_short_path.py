@@ -149,7 +149,7 @@ async def test_answers_and_commands_are_equal(autojump_clock, port, monkeypatch,
     for name in ("get", "put", "txn"):
         monkeypatch.setattr(ShortPath, name, counting(taken, name))
     monkeypatch.setattr(reading, "MAX_ANSWER_BYTES", 4000)
-    await port.call("LeaseGrant", ID=7, TTL=1000)
+    await port.call("LeaseGrant", ID=7, TTL=60)  # the age of a longer one would enter the log
     await port.wait(2)
     for _ in range(steps):
         caller = mostly(dice, dice.choice(CALLERS[:2]), CALLERS[2])
