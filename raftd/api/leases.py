@@ -25,23 +25,19 @@ import trio
 from raftd.api import keeper, ttls, waiters
 from raftd.api.access import (
     DAEMON,
-    Action,
     Caller,
-    check,
     check_close,
-    check_owner,
 )
-from raftd.api.limits import within
+from raftd.api.lease_finder import LeaseFinder
 from raftd.api.renewal import Renewal
 from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Held, Session
-from raftd.api.store import Store, decode_answer
+from raftd.api.store import Store
 from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
-from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, SessionGrant
-from raftd.state_machine.kv.queries import Lease, LeasesFound
+from raftd.state_machine.kv.queries import Lease
 
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
@@ -67,6 +63,7 @@ class Leases:
     ) -> None:
         self._node = node
         self._store = store
+        self._finder = LeaseFinder(node, store)
         self._keeper = keeper.Keeper(node, boot_clock)
         self.files = files or SessionFiles(None)
         self._is_stopping = False
@@ -120,7 +117,7 @@ class Leases:
         """Like `keep_alive`, but a direct lease also gets the grace period, and needs no leader.
         Its holder calls this before it restarts itself."""
         deadline = trio.current_time() + timeout
-        found = await self._find_own(lease, caller, timeout)
+        found = await self._finder.to_renew(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, keeper.GONE)
         return await self._renew(found, caller, deadline, grace=True)
@@ -145,7 +142,7 @@ class Leases:
     ) -> dict[int, Held | str]:
         """Like `keep_alive`, with one message. A text says why that lease is lost."""
         deadline = trio.current_time() + timeout
-        found = await self._find_all(ids, caller, timeout)
+        found = await self._finder.all_of(ids, caller, timeout)
         return await self._keep_found(ids, found, caller, deadline)
 
     async def _keep_found(
@@ -181,7 +178,7 @@ class Leases:
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
         """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""
-        if await self._find(lease, caller, timeout) is None:
+        if await self._finder.one_of(lease, caller, timeout) is None:
             return False
         change = self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
         existed = (await change).existed
@@ -192,7 +189,7 @@ class Leases:
         """Accept no more keep-alives for a lease. Its holder is told to give it back. If it does
         not, the lease ends in time. Returns False if there is none. Raises CallFailed, and so
         NotPermitted: this may stop a command of the lease's user."""
-        found = await self._look_up([lease], timeout)
+        found = await self._finder.look_up([lease], timeout)
         if not found:
             return False  # by the time of the entry, it could be anybody's
         check_close(caller, found[0])
@@ -201,37 +198,7 @@ class Leases:
 
     async def list(self, *, stale: bool, caller: Caller, timeout: float) -> list[Lease]:
         """All leases; if `stale`, as this node knows them. Raises CallFailed."""
-        return [*await self._read(None, stale=stale, caller=caller, timeout=timeout)]
-
-    async def _find(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
-        return next(iter(await self._find_all([lease], caller, timeout)), None)
-
-    async def _find_all(
-        self, ids: Sequence[int], caller: Caller, timeout: float
-    ) -> Sequence[Lease]:
-        """Raises Refused if a lease belongs to another user."""
-        check(caller, Action.LEASE)
-        found = await self._look_up(ids, timeout)
-        for lease in found:
-            check_owner(caller, lease)
-        return found
-
-    async def _look_up(self, ids: Sequence[int], timeout: float) -> Sequence[Lease]:
-        for lease in ids:
-            within("lease", lease)
-        found = await self._read(tuple(ids), stale=True, timeout=timeout)
-        if len(found) < len(ids):  # this node may be behind
-            found = await self._read(tuple(ids), stale=False, timeout=timeout)
-        return found
-
-    async def _read(
-        self, ids: tuple[int, ...] | None, *, stale: bool, caller: Caller = DAEMON, timeout: float
-    ) -> tuple[Lease, ...]:
-        query = queries.Leases(ids)
-        found: LeasesFound = await self._store.read(
-            query, decode_answer, stale=stale, caller=caller, timeout=timeout
-        )
-        return found.leases
+        return [*await self._finder.read(None, stale=stale, caller=caller, timeout=timeout)]
 
     # ---- sessions
 
@@ -303,7 +270,7 @@ class Leases:
     async def _read_times(self, session: Session) -> None:
         while self._keeper.sessions.get(session.id) is session:
             with suppress(CallFailed):
-                for lease in await self._look_up([session.id], keeper.ANSWER_TIMEOUT):
+                for lease in await self._finder.look_up([session.id], keeper.ANSWER_TIMEOUT):
                     self._keeper.adjust(session, lease)
                 return
             await trio.sleep(FILE_INTERVAL)
@@ -325,34 +292,18 @@ class Leases:
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
         """How old the lease is can only be known after a new keep-alive."""
         deadline = trio.current_time() + timeout
-        found = await self._find_own(lease, caller, timeout)
+        found = await self._finder.to_resume(lease, caller, timeout)
         if found is None or found.id != found.granted:
             raise LeaseLost(lease, keeper.GONE)
         if found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
+        if found.closed:
+            raise LeaseLost(lease, found.closed)
         session = Session(Held(lease, found.ttl_ms, 0))
         is_in_doubt = waiters.is_in_doubt(self._node, session)
         if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)
         return await self._renew(found, caller, deadline, grace=False)
-
-    async def _find_own(self, lease: int, caller: Caller, timeout: float) -> Lease | None:
-        """A holder must be able to continue even if this node's disk hangs, or its state has
-        diverged. The renewal that follows decides whether the lease is alive."""
-        if (direct := self._node.renewals.voter.leases.get(lease)) is not None:
-            check(caller, Action.LEASE)
-            check_owner(caller, direct)
-            return direct
-        if self._node.core.health.wrong_state is not None:
-            check(caller, Action.LEASE)
-            query = queries.encode(queries.Leases((lease,)))
-            own: LeasesFound = decode_answer(
-                await self._node.reads.read(query, stale=True, timeout=timeout)
-            )
-            if own.leases:
-                check_owner(caller, own.leases[0])
-                return own.leases[0]
-        return await self._find(lease, caller, timeout)
 
     async def keep_before_stopping(self) -> None:
         """The daemon is about to stop. Keep all sessions alive once more, so that their clients

@@ -191,3 +191,17 @@ async def test_a_locked_session_file_keeps_a_short_lease_through_a_restart(tmp_p
         await trio.sleep(4)
         assert await exists(host, one.id)
         files.remove(one.id)
+
+
+@pytest.mark.parametrize("action", ["revoke", "close"])
+async def test_a_session_cannot_be_resumed_right_after_it_was_ended(tmp_path, action):
+    async with running(tmp_path) as cluster:
+        leader, (host, _) = await cluster.leader(), await cluster.followers()
+        async with leases_of(host).session(caller=ROOT, timeout=5, keep=True) as session:
+            await trio.sleep(0.5)
+        await leader.put("k", "v")  # the voters now wait before they read their leases again
+        reason = ["maintenance"] if action == "close" else []
+        await getattr(leases_of(leader), action)(session.id, *reason, caller=ROOT, timeout=1)
+        with pytest.raises(errors.LeaseLost):
+            async with leases_of(host).session(caller=ROOT, timeout=5, resume=session.id):
+                pass
