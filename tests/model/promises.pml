@@ -8,7 +8,7 @@
  * arrive at any later time, in any order, or never. A crash loses unsaved entries, the commit index
  * and the leadership. Terms and votes are saved at once. Reads run in turn, at any server.
  *
- * Each -DNO_... leaves out one rule. tests/model/__main__.py expects a violation for each.
+ * Each -DNO_... leaves out one rule. tests/model/promises.py expects a violation for each.
  */
 
 #define N 3
