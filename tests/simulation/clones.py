@@ -1,6 +1,7 @@
 """`boot_clone` starts a copy of a running member's disk at another address.
 
-a clone takes nothing over    it ends by itself, no member has admitted it, and one has recorded it
+a clone takes nothing over    it ends by itself, no member has admitted it, and one has recorded it.
+                              It renews no session, and answers no request about sessions
 
 It sends under the member's name, and gets the answers. Requests to that name reach the original.
 """
@@ -14,27 +15,44 @@ import trio
 
 from raftd.node.peers.clones import IsClone
 from raftd.node.start import open_data
+from raftd.state_machine import features
 from raftd.storage.disk import Disk
+from raftd.wire.client_messages import SessionsRequest
 from tests.simulation.host import Host
 from tests.simulation.hosts import CLUSTER_ID
 from tests.simulation.keys import SimulatedKeyStore
-from tests.simulation.machine import Machine
 from tests.simulation.process import Process
 from tests.simulation.violation import Violation
 from tests.storage.simulation import DATA, SimulatedFiles
 
 NOTHING = "a clone takes nothing over"
+POLL = 0.02
 
 
 class Clone(Process):
     """The checks of the members do not look at it."""
 
     error = None
+    renews = False
 
     def _watch(self):
         """Somebody asks for its status at once, so it has requests to send."""
         self.machine.watch = lambda batch, results: None
         self.scheduler.in_task(partial(self.node.status, timeout=1.0))
+        self.scheduler.in_task(self._try_to_renew)
+
+    async def _try_to_renew(self):
+        """As the holder's node, and as a voter."""
+        renewals = self.node.renewals
+        while self.node.feature_level < features.RELEASE_0_4:  # noqa: ASYNC110
+            await trio.sleep(POLL)
+        while True:
+            for answer in (renewals.renew(()), renewals.handle(SessionsRequest("renew", 0))):
+                answer.when_done(self._renewed)
+            await trio.sleep(POLL)
+
+    def _renewed(self, answer):
+        self.renews |= answer.error is None
 
     def _ended(self, error):
         self.error = error
@@ -53,6 +71,8 @@ async def boot_clone(world, original):
         known = other.disk.known_peers.get(original.name)
         if known is not None and known.incarnation == clone.disk.identity.incarnation:
             raise Violation(NOTHING, f"{other.name} has admitted the copy of {original.name}")
+    if clone.renews:
+        raise Violation(NOTHING, f"the copy of {original.name} takes part in renewing sessions")
     if clone.error is None or not clone.error.subgroup(IsClone):
         raise Violation(NOTHING, f"the copy of {original.name} does not stop: {clone.error!r}")
     if not any(each.kind == "clone" for other in others for each in other.node.recorder.events):
@@ -80,5 +100,5 @@ def _copy(world, original):
             files=host.files,
         )
 
-    disk, machine = open_data(open_disk, lambda: Machine(host.files), ExitStack())
+    disk, machine = open_data(open_disk, partial(original.machine.copy, host.files), ExitStack())
     return Clone(world, host, disk, machine)

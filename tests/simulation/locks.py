@@ -2,22 +2,24 @@
 
 a lease lasts as promised    it is not ended or revoked before the time that its holder was told
 one holder                   no two clients rely on the lock at once
-a loss is true               a holder is told that its lease is gone only when it is
+a loss is true               a holder is told that its lease is gone only when it is, or is closed
 an old token is refused      no write with it has an effect after one with a newer token
 dead leases end              within the bound, when nothing is broken
 
 Each client has a session on one node, as on the same host. If the node ends, it relies on its lease
-for as long as it was told, and resumes the session. Some clients stop without a word.
+for as long as it was told, and resumes the session. Some clients stop without a word, and some also
+renew their lease with an explicit keep-alive, with or without the grace period.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
 import trio
 
+from raftd.api import ttls
 from raftd.api.access import Caller
 from raftd.api.keeper import Keeper
 from raftd.api.leases import Leases
@@ -27,7 +29,10 @@ from raftd.errors import CallFailed, LeaseLost
 from raftd.state_machine.kv.commands import (
     Changed,
     Compare,
+    LeaseClose,
     LeaseEnd,
+    LeaseExpire,
+    LeaseGrant,
     LeaseRevoke,
     Put,
     Txn,
@@ -36,6 +41,7 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import DirectoryDamaged, StorageFailed
+from tests.simulation.patches import Patches
 from tests.simulation.threads import Killed
 from tests.simulation.violation import Violation
 from tests.simulation.virtual_time import Clock
@@ -45,8 +51,8 @@ if TYPE_CHECKING:
     from tests.simulation.world import World
 
 NAME = b"lock"
-REVOKE, END = 14, 15
-"""The tags of the commands that end leases."""
+END_TAGS = {each.__struct_config__.tag for each in (LeaseRevoke, LeaseEnd, LeaseClose, LeaseExpire)}
+"""Of the commands that close or end leases."""
 POLL = 0.2
 EXPECTED_ERRORS = (CallFailed, Killed, StorageFailed, DirectoryDamaged)
 
@@ -56,8 +62,11 @@ class WatchedLeases(Leases):
 
     least_ttl_ms = 1
 
-    def _check_ttl(self, ttl_ms: int, reserve_ms: int) -> None:
-        """Leases that an election outlasts must be safe, too."""
+    def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
+        """Accept any TTL. Leases that are too short for a real holder must be safe, too."""
+        with Patches() as patches:
+            patches.set(ttls, "check_session", lambda *_: None)
+            return super()._session_grant(ttl_ms, reserve_ms)
 
     def __init__(self, locks: Locks, process: Process) -> None:
         clock, world = process.host.lease_clock, process.world
@@ -71,8 +80,10 @@ class WatchedKeeper(Keeper):
         self._locks = locks
         self._process = process
 
-    async def _tell(self, ids: Sequence[int], sent: float, lost: Mapping[int, str]) -> None:
-        await super()._tell(ids, sent, lost)
+    async def _tell(self, ids, sent, grace, lost):
+        await super()._tell(ids, sent, grace, lost)
+        if grace and ids:
+            self._process.world.count("renewal with grace")
         for id_ in ids:
             if id_ in self.sessions and not self._process.is_dead:
                 self._locks.promise(self._process, self.sessions[id_].held)
@@ -86,9 +97,11 @@ class Locks:
         self.clients = [LockClient(world, self, number) for number in range(world.plan.lockers)]
         self._leases: dict[Process, Leases] = {}
         self._applied = 0
-        self._promised: dict[int, tuple[Clock, int]] = {}
-        """Until when the holder of each lease relies on it, by which clock."""
+        self._promised: dict[int, dict[Clock, int]] = {}
+        """The latest time that a holder of each lease was told, for each host's clock."""
+        self._given_back: set[int] = set()
         self.gone: set[int] = set()
+        self.closed: set[int] = set()
         self._writes: list[tuple[int, int]] = []
         """Revisions and tokens."""
 
@@ -110,12 +123,22 @@ class Locks:
 
     def promise(self, process: Process, held: Held) -> None:
         """The holder may rely on the lease until then."""
-        self._promised[held.id] = process.host.lease_clock, held.until_ms
+        if held.id in self._given_back and held.is_direct:
+            return  # voters that have not applied the revocation may still renew it for a moment
+        times, clock = self._promised.setdefault(held.id, {}), process.host.lease_clock
+        times[clock] = max(times.get(clock, 0), held.until_ms)
         if held.id in self.gone:
             with self._world.judging:
                 self._check(held.id, "was ended before that")
 
+    def seconds_left(self, lease: int) -> float:
+        """Return for how long a holder still relies on the lease, by its own clock."""
+        times, now = self._promised.get(lease, {}), self._world.now
+        return max((until / 1000 - clock.local(now) for clock, until in times.items()), default=0)
+
     def give_back(self, lease: int) -> None:
+        """Its holder or an administrator revokes the lease, which cancels all promises."""
+        self._given_back.add(lease)
         self._promised.pop(lease, None)
 
     def applied(self, entries: Sequence[Committed], results: Sequence[bytes]) -> None:
@@ -124,36 +147,39 @@ class Locks:
             if entry.index <= self._applied:
                 continue
             self._applied = entry.index
-            if entry.body and entry.body[1] in {REVOKE, END}:
+            if entry.body and entry.body[1] in END_TAGS:
                 changed = decode_result(result)
                 if isinstance(changed, Changed) and changed.existed:
-                    self._end(entry)
+                    self._close_or_end(entry)
 
-    def _end(self, entry: Committed) -> None:
+    def _close_or_end(self, entry: Committed) -> None:
         assert entry.body is not None
         match decode_command(entry.body):
+            case LeaseClose(id_, _):
+                self.closed.add(id_)
+            case LeaseExpire(ids):
+                self._world.count("direct lease expired")
+                self.closed.update(ids)
             case LeaseEnd(_, leases):
-                ids = [id_ for id_, _ in leases]
-            case LeaseRevoke(revoked):
-                ids = [*revoked]
+                self._end(entry, [id_ for id_, _ in leases], "lease ended")
+            case LeaseRevoke(ids):
+                self._end(entry, ids, "lease revoked")
+
+    def _end(self, entry: Committed, ids: Sequence[int], how: str) -> None:
         self.gone.update(ids)
         for id_ in ids:
-            self._world.count("lease ended" if entry.body[1] == END else "lease revoked")
+            self._world.count(how)
             self._check(id_, f"is ended by entry {entry.index} of term {entry.term}")
 
     def _check(self, lease: int, what: str) -> None:
-        if lease not in self._promised:
-            return
-        clock, until_ms = self._promised[lease]
-        left = until_ms / 1000 - clock.local(self._world.now)
-        if left > 0:
+        if (left := self.seconds_left(lease)) > 0:
             raise Violation(
                 "a lease lasts as promised",
                 f"lease {lease} {what}, and its holder relies on it for another {left:.3f} s",
             )
 
     def lost(self, error: LeaseLost) -> None:
-        if error.lease not in self.gone:
+        if error.lease not in self.gone and error.lease not in self.closed:
             raise Violation("a loss is true", f"{error}, but nothing has ended it")
 
     def held(self, holder: LockClient) -> None:
@@ -235,10 +261,15 @@ class LockClient:
                 has_left=lambda: self._has_left,
             ) as session:
                 self._lease = session.id
+                self._world.count(
+                    "direct session" if session.held.is_direct else "leader's session"
+                )
                 self._locks.promise(process, session.held)
                 await self._take(process, session.id, timeout)
                 while not self._is_done:
                     await self._look(process, session)
+                    if self._random.random() < 0.05:
+                        await self._renew_explicitly(process, session.id, timeout)
                     with trio.move_on_after(POLL):
                         await session.next()
                 self._leave()
@@ -250,6 +281,11 @@ class LockClient:
     @property
     def _is_done(self) -> bool:
         return self.stopped or (self.relies and self._random.random() < 0.2)
+
+    async def _renew_explicitly(self, process: Process, lease: int, timeout: float) -> None:
+        leases = self._locks.leases(process)
+        renew = self._random.choice((leases.keep_alive, leases.extend))
+        self._locks.promise(process, await renew(lease, caller=Caller(1), timeout=timeout))
 
     async def _take(self, process: Process, lease: int, timeout: float) -> None:
         key = b"%s/%x" % (NAME, lease)

@@ -16,7 +16,7 @@ from random import Random
 
 from raftd.state_machine import answers, formats
 from raftd.state_machine.content_hash import content_hash
-from raftd.state_machine.kv import history
+from raftd.state_machine.kv import history, leases
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.files import Files
@@ -55,6 +55,12 @@ class Machine:
         """The same for equal states, and only for them. Their bytes may differ."""
         return self.last_applied, _hash(self._database)
 
+    def copy(self, files: Files) -> Machine:
+        """Return the same state on another disk."""
+        other = Machine(files)
+        other._use(_load(self.image()))
+        return other
+
     def lose_power(self, random: Random) -> None:
         self._use(_load(random.choice(self._images)))
 
@@ -62,6 +68,10 @@ class Machine:
         """How many there are."""
         (count,) = self._cursor.execute("SELECT count(*) FROM leases").fetchone()
         return int(count)
+
+    def begin_anew(self) -> None:
+        """Do to the leases what a restore does. Unlike there, the log continues."""
+        leases.begin_anew(self._cursor, self.last_applied + 1)
 
     def trimmed(self) -> int:
         """The revision up to which the history is forgotten."""

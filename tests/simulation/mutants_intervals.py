@@ -73,7 +73,8 @@ def remote_progress_too_early(patches):
 
 
 @mutation(
-    "a session takes a new lease with its id for its own", story=stories.id_of_an_ended_session
+    "a session takes a new lease with its id for its own",
+    story=stories.id_of_an_ended_earlier_session,
 )
 def remote_id_revives_a_session(patches):
     original = patches.set(keeper, "lost_in", lambda answer: original(replace(answer, chosen=())))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from sqlite3 import Cursor
 from typing import Any
@@ -158,7 +158,7 @@ def end_is_forwarded(patches: Patches) -> None:
         return original_apply(cursor, entry, command)
 
     original_count = patches.set(Leases, "_count", count)
-    patches.set(Leases, "_append", append)
+    patches.set(Leases, "append", append)
     original_apply = patches.set(tables, "apply", apply)
 
 
@@ -201,8 +201,8 @@ def lease_counts_from_the_answer(patches: Patches) -> None:
 
 @mutation("a session is counted from the arrival of the answer", story=stories.slow_answers)
 def session_counts_from_the_answer(patches: Patches) -> None:
-    async def tell(self, ids: Sequence[int], _: float, lost: Mapping[int, str]) -> None:
-        await original(self, ids, self.boot_clock(), lost)
+    async def tell(self, ids: Sequence[int], _: float, *others: Any) -> None:
+        await original(self, ids, self.boot_clock(), *others)
 
     original = patches.set(keeper.Keeper, "_tell", tell)
 
@@ -230,7 +230,7 @@ def waiter_ignores_its_key(patches: Patches) -> None:
 @mutation("a resumed session has its full time without a new keep-alive", story=stories.late_resume)
 def resumed_without_a_keep_alive(patches: Patches) -> None:
     async def resume(self: api.Leases, lease: int, caller: Caller, timeout: float) -> Held:
-        found = await self._find(lease, caller, timeout)
+        found = await self._finder.one_of(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, "it is gone")
         return Held.since(self._keeper.boot_clock(), lease, found.ttl_ms)

@@ -18,11 +18,13 @@ import trio
 from raftd.raft.messages import Request, RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.promise import Promise
 from raftd.scheduler.scheduler import Timer
+from raftd.state_machine import features
 from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import Certified, OwnKey, Trust
 from raftd.wire import codec
-from raftd.wire.client_messages import ForwardRequest
+from raftd.wire.client_messages import ForwardRequest, SessionsRequest
 from tests.simulation.threads import Killed
+from tests.simulation.violation import Violation
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process
@@ -184,6 +186,8 @@ class Network:
         """Hosts that get only small messages: none with entries or a part of a snapshot."""
         self.detour: Callable[[object], float] | None = None
         """How many seconds longer a message takes. With math.inf, it is lost."""
+        self.lets_through: Callable[[str, str, SessionsRequest], bool] | None = None
+        """Decides by sender, receiver and content which requests about sessions arrive."""
         self.links: dict[tuple[str, str], Callable[[int], float]] = {}
         """Degraded (from, to) pairs. Each returns the extra seconds for a message of that size."""
         self._arrivals: dict[tuple[str, str], float] = {}
@@ -198,7 +202,7 @@ class Network:
         self.blocked.clear()
         self.starved.clear()
         self.links.clear()
-        self.detour = None
+        self.detour = self.lets_through = None
         self.drop = self.duplicate = self.delay = self.late_votes = 0.0
         for process in self._world.up:
             process.enter(process.port.break_connections)
@@ -207,6 +211,8 @@ class Network:
         """Bring it to whoever has that name."""
         source = call.sender.name
         if (source, call.to) in self.blocked or (call.to in self.starved and call.is_bulk):
+            return
+        if b"sessions?" in call.request and not self._passes(call):
             return
         late = self._lateness(source, call.to, call.request)
         self._carry(source, call.to, self._arrive, call, late=late)
@@ -219,6 +225,16 @@ class Network:
         ):
             self._world.count("duplicate")
             self._carry(source, call.to, self._arrive, call)
+
+    def _passes(self, call: Call) -> bool:
+        """Return whether a request about sessions arrives. Release 0.3.0 could not decode it."""
+        source = call.sender.name
+        if call.sender.node.feature_level < features.RELEASE_0_4:
+            text = f"{source} asks {call.to} about sessions before feature level 4"
+            self._world.fail(Violation("nothing new before its level", text))
+        if self.lets_through is None:
+            return True
+        return self.lets_through(source, call.to, codec.decode(call.request).message)
 
     def _look_at_commands(self, message: object) -> None:
         if isinstance(message, ForwardRequest):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import textwrap
 from typing import Any, Self
 
 
@@ -17,6 +19,17 @@ class Patches:
         self._undo.append((owner, name, old))
         setattr(owner, name, value)
         return old
+
+    def edit(self, owner: Any, name: str, old: str, new: str) -> None:
+        """Replace the text `old`, which must occur exactly once, in the source of a function or
+        property. A mutation of one condition then needs no copy of the code around it."""
+        member = owner.__dict__[name]
+        function = member.fget if isinstance(member, property) else member
+        source = textwrap.dedent(inspect.getsource(function))
+        assert source.count(old) == 1, f"{name} has changed: update the mutation of {old!r}"
+        defined: dict[str, Any] = {}
+        exec(source.replace(old, new), function.__globals__, defined)
+        self.set(owner, name, defined[name])
 
     def __enter__(self) -> Self:
         return self

@@ -12,13 +12,16 @@ from types import ModuleType
 
 import msgspec
 
-from raftd.api import watches
+from raftd.api import keeper, watches
+from raftd.api import leases as api_leases
 from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
 from raftd.node.core import NodeSettings
 from raftd.node.peers import exchange
 from raftd.node.requests import lease_times, leases, reads
+from raftd.node.sessions import expiry, voter
 from raftd.raft.state import Settings
+from raftd.state_machine import features
 from raftd.state_machine.kv import history
 
 FAULTS = (
@@ -95,6 +98,11 @@ class Plan(msgspec.Struct, frozen=True):
     """Clients that take turns with a lock."""
     lease_ms: int = 0
     long_leases: bool = False
+    grace: float = lease_times.GRACE
+    """The grace period of direct leases. A shorter one lets them expire between the faults."""
+    upgrade: float = 0.0
+    """A node that starts before this time supports only feature level 3, so sessions use the
+    leader. At this time, the nodes are restarted in turn."""
     watchers: int = 0
     """Clients that watch accounts, and as many that move amounts between these."""
 
@@ -106,6 +114,8 @@ class Plan(msgspec.Struct, frozen=True):
     degraded: bool = False
     """Whether hosts become slow after the other faults have ended: see degraded.py."""
     priorities: dict[str, int] = {}
+    holders: bool = False
+    """Whether direct sessions must outlast disk and leader faults at the end: see holders.py."""
     clone: bool = False
     """Whether a copy of a member starts at the end: see clones.py."""
 
@@ -116,13 +126,14 @@ class Plan(msgspec.Struct, frozen=True):
     def names(self) -> tuple[str, ...]:
         return tuple(f"n{number + 1}" for number in range(self.nodes))
 
-    def node_settings(self, name: str) -> NodeSettings:
+    def node_settings(self, name: str, now: float) -> NodeSettings:
         return NodeSettings(
             self.settings,
             snapshot_log_bytes=self.snapshot_log_bytes,
             log_tail_bytes=self.log_tail_bytes,
             check_interval=self.check_interval,
             priority=self.priorities.get(name, 1),
+            feature_level=features.SUPPORTED if now >= self.upgrade else features.RELEASE_0_3,
         )
 
     @property
@@ -137,6 +148,7 @@ class Plan(msgspec.Struct, frozen=True):
             (upkeep, "LOOK_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
             *(self._of_leases if self.lockers else ()),
+            *(self._of_grace if self.grace != lease_times.GRACE else ()),
             *(self._of_watches if self.watchers else ()),
         ]
 
@@ -156,8 +168,17 @@ class Plan(msgspec.Struct, frozen=True):
             (lease_times, "STANDSTILL", 2 * LEASE_INTERVAL),
             (lease_times, "MARGIN", LEASE_MARGIN),
             (lease_times, "CLOCK_ERROR", self.clock_error),
+            (expiry, "CLOCK_ERROR", self.clock_error),
             (lease_times, "LONG_TTL_MS", 0 if self.long_leases else 60_000),
             (lease_times, "AGE_INTERVAL", 5 * LEASE_INTERVAL),
+        ]
+
+    @property
+    def _of_grace(self) -> list[tuple[ModuleType, str, float]]:
+        clock_error = self.clock_error if self.lockers else lease_times.CLOCK_ERROR
+        return [
+            *((module, "GRACE", self.grace) for module in (lease_times, keeper, api_leases)),
+            (voter, "_GRACE", self.grace * (1 + clock_error)),
         ]
 
     @property
@@ -176,7 +197,8 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def longest_lease(self) -> float:
         """Seconds until a lease that nobody keeps alive has ended, if nothing is wrong."""
-        return self.lease_ms / 1000 * (1 + self.clock_error) + LEASE_MARGIN + 10 * LEASE_INTERVAL
+        promised = self.lease_ms / 1000 + self.grace
+        return promised * (1 + self.clock_error) + LEASE_MARGIN + 10 * LEASE_INTERVAL
 
     @property
     def liveness(self) -> float:
@@ -211,8 +233,9 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def handing_on(self) -> float:
         """Virtual seconds within which a broken waiter loses its place: one TTL until its node
-        stops renewing, and what the leader makes of another, after a change of leader."""
-        by_leader = self.least_ttl * (1 + self.clock_error if self.lockers else 1.01) + 3.0
+        stops renewing, and what the cluster makes of another, after an election or restart."""
+        promised = self.least_ttl + self.grace
+        by_leader = promised * (1 + self.clock_error if self.lockers else 1.01) + 3.0
         return self.least_ttl + by_leader + self.serving
 
 
@@ -274,6 +297,7 @@ def plan(seed: int) -> Plan:
         in_place=random.choice((0, 2, 256)),
         batch_bytes=random.choice((1, 300, 1 << 18)),
         most_calls=random.choice((8, 64)),
+        holders=seed % 16 in {0, 4, 6, 8, 12} and seed % 3 != 1 and "bit rot" not in rates,
         clone=seed % 4 == 0 and "bit rot" not in rates,
     )
     if seed % 4 == 1:
@@ -323,13 +347,20 @@ def _with_keys(plan: Plan) -> Plan:
 
 def _with_lock(plan: Plan) -> Plan:
     """Every third seed has a lock, and fewer other clients. In most of them leaders come and go,
-    while no clock is so wrong that leases have to last very long."""
+    while no clock is so wrong that leases have to last very long. Of five such seeds, three have
+    direct sessions, one stays below feature level 4, and one is upgraded during the faults."""
     random = Random(f"lock {plan.seed}")
     lease_ms = int(plan.settings.election_timeout[1] * random.choice((700, 1000, 1500)))
     rates = plan.rates
     if random.random() < 0.8:
         rates = {kind: rate for kind, rate in rates.items() if kind not in WRONG_CLOCKS}
         rates |= {"frozen leader": 8.0, "leadership transfer": 2.0, "isolation": 6.0}
+    upgrade = (0.0, plan.duration / 3, 0.0, math.inf, 0.0)[plan.seed // 3 % 5]
+    if plan.degraded:
+        upgrade = 0.0
+    if not upgrade:
+        lease_ms = random.choice((lease_ms, 500, 1000))
+        rates = {"clean restart": 6.0} | rates
     return msgspec.structs.replace(
         plan,
         clients=2,
@@ -337,6 +368,8 @@ def _with_lock(plan: Plan) -> Plan:
         lockers=3,
         lease_ms=lease_ms,
         long_leases=random.random() < 0.3,
+        grace=random.choice((0.3, 1.0, 2.0)),
+        upgrade=upgrade,
     )
 
 

@@ -122,7 +122,7 @@ class Process:
                         self.disk,
                         self.machine,
                         self.port,
-                        world.plan.node_settings(self.name),
+                        world.plan.node_settings(self.name, world.now),
                         dice=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
                         wall_clock=lambda: NOON + world.now + self.host.wall_offset,
                         keys=self.host.keys,
@@ -258,6 +258,11 @@ class Process:
         self.scheduler.set()
 
     # ---- the end
+
+    async def prepare_to_end(self) -> None:
+        """Do what the daemon does after SIGTERM, before it ends."""
+        await self.world.locks.leases(self).keep_before_stopping()
+        await self.node.hand_over(self.world.plan.settings.election_timeout[1])
 
     def end(self) -> None:
         """Cleanly, as after SIGTERM."""

@@ -24,6 +24,7 @@ from raftd.errors import LeaseLost, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.raft.state import Settings
 from raftd.scheduler.promise import Promise
+from raftd.state_machine.kv.commands import Put, encode
 from tests.simulation.plan import Plan
 from tests.simulation.process import Process
 from tests.simulation.world import World
@@ -64,6 +65,8 @@ FAST = msgspec.structs.replace(
     snapshot_log_bytes=1 << 20,
 )
 """For stories about speed: a quick network, quick disks, and no snapshots meanwhile."""
+BELOW_LEVEL_4 = msgspec.structs.replace(PLAN, upgrade=math.inf)
+"""For stories about sessions that the leader renews."""
 PLANS: dict[Story, Plan] = {}
 """Of the stories that need other timeouts or delays."""
 
@@ -113,6 +116,10 @@ class Stage:
         assert host.process is not None
         return host.process
 
+    def write(self, process: Process) -> None:
+        """Start a write, and ignore its outcome."""
+        process.ask(partial(process.node.propose, encode(Put(b"k", b"")), uid=0, timeout=TIMEOUT))
+
     def suspend(self, process: Process) -> None:
         """Its machine sleeps: the monotonic clock stands still, and no message arrives."""
         self.cut_off(process)
@@ -131,6 +138,11 @@ class Stage:
         self.world.say(f"{process.name} is cut off")
         pairs = {(process.name, other) for other in self.world.nodes}
         self.world.network.cut = pairs | {(other, one) for one, other in pairs}
+
+    def cut_link(self, one: Process, other: Process) -> None:
+        """Earlier cuts remain."""
+        self.world.say(f"the link between {one.name} and {other.name} is cut")
+        self.world.network.cut |= {(one.name, other.name), (other.name, one.name)}
 
     def delay(self, kind: type, seconds: float) -> None:
         """Messages of this kind take so much longer, and all others do not."""
@@ -165,7 +177,7 @@ class Stage:
                 self._locks.promise(process, held)
 
     async def session(
-        self, process: Process, *, resume: int | None = None, lock: bytes = b"", ttl: int = 15
+        self, process: Process, *, resume: int | None = None, lock: bytes = b"", ttl: float = 15
     ) -> Session:
         """Its client hangs up only at `release`. Raises CallFailed."""
         node, leases = process.node, self._locks.leases(process)
@@ -177,7 +189,7 @@ class Stage:
             async with leases.session(
                 caller=Caller(1),
                 resume=resume,
-                ttl_ms=ttl * 1000,
+                ttl_ms=int(ttl * 1000),
                 timeout=TIMEOUT,
                 has_left=released.is_set,
             ) as session:

@@ -25,7 +25,7 @@ from raftd.scheduler.promise import Promise
 from raftd.state_machine.kv.commands import Put, decode_result, encode
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.simulation.process import Process
-from tests.simulation.stage import PLAN, PLANS, TIMEOUT, Stage, Story
+from tests.simulation.stage import BELOW_LEVEL_4, PLANS, TIMEOUT, Stage, Story
 from tests.simulation.violation import Violation
 
 ALL: dict[str, Story] = {}
@@ -35,6 +35,12 @@ _ONCE = encode(Put(b"once", b""))
 def story(function: Story) -> Story:
     ALL[function.__name__.replace("_", "-")] = function
     return function
+
+
+def leader_path_story(function: Story) -> Story:
+    """The cluster stays below feature level 4, so the leader renews sessions."""
+    PLANS[function] = BELOW_LEVEL_4
+    return story(function)
 
 
 # ---- leadership
@@ -145,7 +151,7 @@ async def _uncommitted_end(stage: Stage) -> tuple[Process, int]:
     return leader, lease
 
 
-@story
+@leader_path_story
 async def leader_comes_back(stage: Stage) -> None:
     """Meanwhile another leader got the keep-alives, for longer than the lease lasts."""
     first, second, holder = await stage.nodes()
@@ -158,7 +164,7 @@ async def leader_comes_back(stage: Stage) -> None:
     await stage.ended(session.id)
 
 
-@story
+@leader_path_story
 async def slow_answers(stage: Stage) -> None:
     """The answers to the last keep-alives take longer than the leader's margin."""
     _, holder, _ = await stage.nodes()
@@ -171,7 +177,7 @@ async def slow_answers(stage: Stage) -> None:
     await stage.ended(lease, session.id)
 
 
-@story
+@leader_path_story
 async def late_resume(stage: Stage) -> None:
     """A node is cut off, and restarted when the lease of its client is almost over."""
     _, holder, _ = await stage.nodes()
@@ -225,12 +231,12 @@ async def waiter_without_a_key(stage: Stage) -> None:
         raise Violation("one holder", f"the sessions {told} were told that they have the lock")
 
 
-# ---- leases of 2 s, with the timeouts for a LAN
+# ---- leases of 2 s below feature level 4, with short election timeouts
 
 
 def lan_story(function: Story) -> Story:
     settings = Settings(election_timeout=(0.2, 0.4), heartbeat_interval=0.05)
-    PLANS[function] = msgspec.structs.replace(PLAN, settings=settings)
+    PLANS[function] = msgspec.structs.replace(BELOW_LEVEL_4, settings=settings)
     return story(function)
 
 

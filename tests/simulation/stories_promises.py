@@ -216,6 +216,13 @@ async def witness_is_ahead_of_the_leader(stage):
     stage.heal()
 
 
+# From feature level 4, each node reads when it starts. That read would tell the leader what the
+# node has saved, and make the leader give promises to the third node, too.
+PLANS[follower_forgets_its_commit] = PLANS[witness_is_ahead_of_the_leader] = (
+    msgspec.structs.replace(FAST, upgrade=math.inf)
+)
+
+
 @story
 async def old_leader_is_asked_by_a_newer_follower(stage):
     old, *_ = await _nodes(stage)

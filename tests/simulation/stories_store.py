@@ -24,7 +24,7 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.kv.locks import key_of
 from tests.simulation.remote import CALLER, COMPLETE
-from tests.simulation.stage import TIMEOUT
+from tests.simulation.stage import BELOW_LEVEL_4, PLANS, TIMEOUT
 from tests.simulation.violation import Violation
 
 ROOT, USER = Caller(0), Caller(54_321)
@@ -103,6 +103,14 @@ async def id_of_an_ended_session(stage):
     await trio.sleep(10)
 
 
+async def id_of_an_ended_earlier_session(stage):
+    """The same below feature level 4, where the leader renews sessions."""
+    await id_of_an_ended_session(stage)
+
+
+PLANS[id_of_an_ended_earlier_session] = BELOW_LEVEL_4
+
+
 class _HeldUp(Watches):
     """Its reads return at the virtual `time`. If it `fails`, they are refused until then."""
 
@@ -161,6 +169,7 @@ ALL = {
         others_reach_for_roots_lock,
         a_folder_is_deleted,
         id_of_an_ended_session,
+        id_of_an_ended_earlier_session,
         change_at_the_end_of_a_wait,
         changes_cannot_be_read,
     )

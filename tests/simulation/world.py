@@ -233,6 +233,10 @@ class World:
         await self.accounts.settle()
         if plan.clone:
             await self._clone_one()
+        if plan.holders:
+            from tests.simulation import holders  # noqa: PLC0415 - it imports this
+
+            await holders.check(self)
 
     async def _clone_one(self) -> None:
         """Only a node that has applied feature level 3 asks."""
