@@ -4,7 +4,8 @@
     keep-alive sent              SIGTERM ◀─ stop_s ─▶ SIGKILL  until
 
 The defaults are 15 s and 4 s. With a shorter TTL, all times shrink in proportion. With a fence,
-SIGKILL comes 10 s before `until`, so that the watchdog can reset the host in between.
+SIGKILL comes 10 s before `until`, so that the watchdog can reset the host in between. Floating
+addresses need no time to stop, so a set of only addresses is removed one tick before `until`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from typing import NamedTuple
 
 from raftd.client.leases import SESSION_TTL_S, tick
 
+ADDRESS_TTL_S = 2.4
+"""The default TTL for a set of only addresses. It must outlast TCP's retransmission delays after a
+short network outage."""
 FENCE_S = 10.0
 """The watchdog resets the host in the second half of this time: see raftctl.fence.keeper."""
 
@@ -24,6 +28,13 @@ class Margins(NamedTuple):
     stop_s: float | None = None
     """The time that a program needs to stop. None: four ticks."""
     fences: bool = False
+    only_addresses: bool = False
+    """This follows the set, so it can change while the other fields belong to one lease."""
+
+    @property
+    def stops_at_once(self) -> bool:
+        """Whether the set is removed at `kill_s`, without an earlier request to stop."""
+        return self.only_addresses and self.stop_s is None and not self.fences
 
     @property
     def tick_s(self) -> float:
@@ -39,6 +50,8 @@ class Margins(NamedTuple):
     def term_s(self) -> float:
         """It is asked to stop (SIGTERM, `systemctl stop`) so long before `until`. This is the
         session's `reserve`. Even a program that stops at once gets two ticks: asking takes time."""
+        if self.stops_at_once:
+            return self.kill_s
         stop_s = 4 * self.tick_s if self.stop_s is None else self.stop_s
         return max(stop_s, 2 * self.tick_s) + self.kill_s
 

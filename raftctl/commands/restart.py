@@ -36,8 +36,8 @@ def restart(session: Session, wait: int | None) -> None:
     keep running.
 
     The exit status is 6 if the node was not restarted: the cluster could not write without it, a
-    service on this host has a very short ttl, or --wait has passed. It is 1 if the node does not
-    work after the restart.
+    service on this host has a very short ttl on a lease from before the upgrade to 0.4, or --wait
+    has passed. It is 1 if the node does not work after the restart.
     """
     if os.geteuid() != 0:
         sentence = "not permitted: only root may restart a node; use sudo"

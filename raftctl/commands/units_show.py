@@ -43,12 +43,16 @@ def show(session: Session, unit: str) -> None:
     """
     name = survey.unit_named(session, unit)
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
+    found["holder_ttl_ms"] = None
     silence, preference = None, Preference()
     try:
         cluster = Survey(session)
         candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
         found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
+        if candidates and not candidates[0].status.is_held:
+            lease = survey.leases(session).get(candidates[0].lease, {})
+            found["holder_ttl_ms"] = lease.get("ttl_ms")
         if (value := below(session, SERVICES).get(name)) is not None:
             found["last_move"] = services.decode(Move(), value)._asdict()
     except Failure as failure:
@@ -75,11 +79,14 @@ def show(session: Session, unit: str) -> None:
 def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     """The set and its settings, and why an agent would refuse it. Raises Failure."""
     files = Files(name)
-    margins, check, crashes = settings.load(name)
+    chosen = settings.load(name)
+    fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
     graph = Graph(ask, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
-    members, refusal, *_ = judge(graph, name, others, fences=margins.fences).tolerated(files)
+    members, refusal, *_ = judge(graph, name, others, fences=fences).tolerated(files)
+    names = [each.name for each in members]
+    margins = chosen.margins_for(names)
     found: dict[str, Any] = {
         "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
         "ttl_ms": round(margins.ttl_s * 1000),
@@ -87,7 +94,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "fence": margins.fences,
         "max_crashes": crashes.most,
         "crash_window_ms": round(crashes.window_s * 1000),
-        "check": None if check is None else _check(check, [each.name for each in members]),
+        "check": None if check is None else _check(check, names),
     }
     return found, refusal
 
@@ -100,7 +107,11 @@ def _check(check: settings.CheckSettings, units: list[str]) -> dict[str, Any]:
 
 
 def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
-    yield "TTL", words.duration(found["ttl_ms"])
+    ttl = words.duration(found["ttl_ms"])
+    if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
+        holder = found["hosts"][0]["node"]
+        ttl += f" ({holder} keeps its lease of {words.duration(held_ms)} until the set moves)"
+    yield "TTL", ttl
     yield "Stop time", words.duration(found["stop_time_ms"])
     if found["fence"]:
         yield "Fence", "by watchdog"

@@ -43,7 +43,7 @@ class Agent:
         self.queue = queue
         self.host = host
         self.files = files
-        self.tenure = Tenure(settings.margins, queue, host, files)
+        self.tenure = Tenure(settings, queue, host, files)
         self.runner = Runner(self.name, host, files, fences=settings.margins.fences)
         self._stopper = Stopper(self.runner, host)
         self.news = News(queue, host, files)
@@ -132,11 +132,11 @@ class Agent:
     def doze(self, until: float) -> None:
         """Sleep until then, while nothing happens. Only what would start a failover is polled."""
         host, tenure = self.host, self.tenure
-        until = min(until, host.now() + tenure.within(tenure.margins.tick_s))
+        until = min(until, host.now() + tenure.within(LOOK_S))
         if self._check is not None:
             until = min(until, self._check.due)
         while (left_s := until - host.now()) > 0 and self.runner.is_unchanged:
-            if host.pause(min(left_s, STEP_S)):
+            if tenure.nap(min(left_s, STEP_S)):
                 return
 
     def follow_reload(self) -> None:
@@ -146,10 +146,12 @@ class Agent:
         take turns, because many that start together on one core would be too slow."""
         host = self.host
         if host.must_reload and self.tenure.is_fresh and host.turns.take(RELOAD):
+            if not self.tenure.prepare_successor():
+                host.turns.give_back(RELOAD)
+                return
             if self._check is not None:
                 self._check.reset()  # this ends its probe
             self.runner.foreign.look("")  # this ends its inspection
-            self.tenure.feed_for_successor()
             host.log("reloading: the agent executes itself again, and the set is not disturbed")
             raise Interrupt(Event.RELOADED)
 
@@ -158,8 +160,9 @@ class Agent:
         if verdict.refusal is None and verdict.warning not in {"", self._about_set}:
             self.host.log(f"<4>{verdict.warning}")
         self._about_set = verdict.warning
+        names = [each.name for each in self.runner.members]
+        self.tenure.follow_set(names)
         if (check := self._check) is not None:
-            names = [each.name for each in self.runner.members]
             if check.settings.runs_on_standbys(names):
                 self.standby_check, self.service_check = check, None
             else:

@@ -192,6 +192,8 @@ class Election:
                 self._host.tell(f"stops {self._name} here, because {self._who_runs()}")
                 tenure.doubt()
                 return Event.INTRUDED
+            if tenure.needs_new_lease():
+                raise Interrupt(Event.LOST, f"queues again with a TTL of {tenure.wanted.ttl_s:g} s")
             if place.waiting != before:
                 before = place.waiting
                 self._host.tell(self._who_runs())

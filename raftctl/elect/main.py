@@ -13,6 +13,7 @@ from raftctl.elect.agent import Agent
 from raftctl.elect.election import Election
 from raftctl.elect.files import Files
 from raftctl.elect.host import Host
+from raftctl.elect.lock import SignallingNetwork
 from raftctl.elect.queue import Queue
 from raftctl.elect.states import State
 from raftctl.elect.unit import elected_name
@@ -45,13 +46,15 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     """Return when the agent has stopped. Raises Failure if it refuses its set or its settings."""
     # If the file is invalid, a holder continues with the times and the fence of its lease.
     memory, problem = Files(name).recall(), None
-    chosen = settings.Settings() if memory is None else settings.Settings(memory.margins)
+    chosen = settings.Settings()
+    if memory is not None:
+        chosen = settings.Settings(memory.margins, pins_ttl=True)
     try:
         chosen = settings.load(name)
         _check_nodes(node, socket)
     except Failure as failure:  # the set may run here, and must be looked after first
         problem = failure
-    queue = Queue(name, node, socket)
+    queue = Queue(name, node, socket, SignallingNetwork())
     agent = Agent(chosen, queue, Host(), Files(name))
     agent.fitness = fitness.decode(os.environ.pop(_FITNESS, ""))
     if only_stops:

@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TypeVar
 
+from raftctl.elect.lock import Lock
 from raftctl.margins import Margins
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.calls import Call, Parameters, Wish, wire
-from raftd.client.locks import AsyncLock
+from raftd.client.connection import Meanwhile
+from raftd.client.leases import MIN_TTL_S
 from raftd.client.pool import Network, Pool
 from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Item, Put, Txn
-from raftd.errors import NoQuorum
+from raftd.errors import Invalid, NoQuorum
 from raftd.workloads import preferences, services
 from raftd.workloads.keys import DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, UNITS, place_of
 from raftd.workloads.preferences import Preference
@@ -28,6 +31,9 @@ from raftd.workloads.status import Status
 T = TypeVar("T")
 
 TIMEOUT_S = 2.0
+_DIRECT_RESERVE = 0.66
+"""Only a direct session may reserve this fraction of a short TTL. Below feature level 4, the node
+refuses it, because too little time would be left for an election."""
 
 
 class _Hurried(Call[T]):
@@ -40,7 +46,7 @@ class _Hurried(Call[T]):
 class Place:
     """A place in the queue. Its lease outlives this process. `state` is that of a Candidate."""
 
-    def __init__(self, lock: AsyncLock, state: str) -> None:
+    def __init__(self, lock: Lock, state: str) -> None:
         self._lock = lock
         self.state = state
 
@@ -62,20 +68,34 @@ class Place:
         """How many are before this host. None: it has the lock, or does not know it yet."""
         return self._lock.waiting
 
+    @property
+    def is_direct(self) -> bool:
+        return self._lock.is_direct
+
+    def rely_on(self, until: float) -> None:
+        """Use a deadline that the cluster has promised for this lease on another connection."""
+        self._lock.rely_on(until)
+
     def acquire(self, seconds: float) -> bool:
         """Wait for the lock, and return whether this host has it now. Raises LeaseLost."""
         return run(self._lock.acquire(seconds))
 
-    def check(self) -> None:
-        """Raise LeaseLost if the unit must be stopped."""
+    def check(self) -> float:
+        """Return `until`. Raises LeaseLost if the unit must be stopped."""
         run(self._lock.check())
+        return self._lock.checked_until
+
+    def set_reserve(self, seconds: float) -> None:
+        """Count the lease as lost this long before `until`."""
+        self._lock.set_reserve(seconds)
 
     def give_back(self) -> None:
         run(self._lock.aclose())
 
 
 class Queue:
-    """All methods raise CallFailed. `patience` returns the seconds that the next call may take."""
+    """All methods raise CallFailed. `patience` returns the seconds that the next call may take,
+    and `meanwhile` runs while a call is slow."""
 
     def __init__(
         self, unit: str, node: str | None, socket: str | None, network: Network | None = None
@@ -84,6 +104,7 @@ class Queue:
         self._pool = Pool(network or BlockingNetwork(), socket, node, 0.01)
         self.unit = unit
         self.patience: Callable[[], float] = lambda: TIMEOUT_S
+        self.meanwhile: Meanwhile | None = None
 
     def close(self) -> None:
         run(self._pool.aclose())
@@ -92,10 +113,31 @@ class Queue:
 
     def join(self, state: str, lease: int | None, margins: Margins) -> Place:
         """Wait for the lock from now on, or go on with the lease that this host has had before."""
+        is_usual = margins._replace(only_addresses=False) == Margins()
+        return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
+
+    def join_direct(self, state: str, ttl_s: float) -> Place | None:
+        """Like `join`, but return None if sessions are not direct yet. Set the reserve next."""
+        with suppress(Invalid):
+            return self._join(state, None, ttl_s, ttl_s * _DIRECT_RESERVE)
+        return None
+
+    def has_direct_leases(self) -> bool:
+        """Return whether new sessions are direct. If they are not, this call writes nothing."""
+        with suppress(Invalid):
+            reserve_s = MIN_TTL_S * _DIRECT_RESERVE
+            run(run(Lock.open(self._pool, reserve_s, self.patience(), ttl=MIN_TTL_S)).aclose())
+            return True
+        return False
+
+    def _join(self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float) -> Place:
         wish = Wish(f"{UNITS}{self.unit}", state, keep=True)
-        ttl = None if margins == Margins() else margins.ttl_s
-        lock = run(AsyncLock.open(self._pool, margins.term_s, self.patience(), wish, lease, ttl))
+        lock = run(Lock.open(self._pool, reserve_s, self.patience(), wish, lease, ttl_s))
         return Place(lock, state if lease is None else "")
+
+    def extend(self, place: Place) -> None:
+        """Renew a direct lease with the grace period, so that it outlasts a short absence."""
+        place.rely_on(self._do(calls.keep_alive(place.lease, grace=True)).until)
 
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
         """The one who has the lock, and then those who wait."""
@@ -133,7 +175,7 @@ class Queue:
         self._do(calls.revoke(lease))
 
     def _do(self, call: Call[T]) -> T:
-        return run(self._pool.do(call, self.patience()))
+        return run(self._pool.do(call, self.patience(), self.meanwhile))
 
     # ---- the lock of the elected unit
 

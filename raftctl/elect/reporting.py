@@ -14,6 +14,7 @@ from raftctl.elect.states import State
 from raftctl.elect.tenure import Tenure
 from raftctl.elect.unit import ip_of
 from raftctl.failure import Failure
+from raftctl.margins import ADDRESS_TTL_S, Margins
 from raftctl.plain_files import text_of
 from raftd.client.values import Put
 from raftd.errors import CallFailed
@@ -68,7 +69,7 @@ class Reporting:
             phase=_PHASES[state],
             units=tuple(runner.comparable),
             obstacles=obstacles.in_files if is_running else obstacles.found,
-            settings=self._about_file or warning or (_about_set(runner) if is_running else ""),
+            settings=self._about_file or warning or (self._about_set(runner) if is_running else ""),
             conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
             fence=self._fence(state, obstacles),
             reset_ms=self._reset_ms,
@@ -110,8 +111,15 @@ class Reporting:
         is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
         return agents.UNFENCED if is_serving else agents.FENCE_ON
 
-
-def _about_set(runner: Runner) -> str:
-    if not (names := runner.unstarted):
+    def _about_set(self, runner: Runner) -> str:
+        if names := runner.unstarted:
+            return (
+                f"its set has grown, and does not run whole until `systemctl start {join(names)}`"
+            )
+        margins = self._tenure.margins
+        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.wanted.ttl_s:
+            return (
+                f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
+                f" until it moves: `raftctl units move {quote(self._queue.unit)} NODE`"
+            )
         return ""
-    return f"its set has grown, and does not run whole until `systemctl start {join(names)}`"

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from raftctl.elect.unit import ip_of
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.margins import Margins
+from raftctl.margins import ADDRESS_TTL_S, Margins
 from raftd import quantities
 from raftd.client.leases import MAX_TTL_S, MIN_TTL_S, SESSION_TTL_S
 
@@ -51,9 +51,9 @@ class CheckSettings(NamedTuple):
         a check of a floating address itself cannot tell whether a standby works."""
         if self.standby is not None:
             return self.standby
-        ips = [ip_of(each) for each in units if not each.endswith(".target")]
+        ips = filter(None, map(ip_of, units))
         names_one = any(re.search(rf"\b{re.escape(ip)}\b", self.target) for ip in ips)
-        return bool(ips) and all(ips) and not names_one
+        return are_addresses(units) and not names_one
 
 
 class CrashLimit(NamedTuple):
@@ -69,6 +69,23 @@ class Settings(NamedTuple):
     margins: Margins = Margins()
     check: CheckSettings | None = None
     crashes: CrashLimit = CrashLimit()
+    pins_ttl: bool = False
+    """The file sets the default TTL of services, which then also applies to addresses."""
+
+    def margins_for(self, units: Collection[str]) -> Margins:
+        """Return the times for the set of these units, provided that its lease can be direct."""
+        margins = self.margins._replace(only_addresses=are_addresses(units))
+        is_exclusive = self.check is not None and self.check.exclusive
+        is_default = self.margins == Margins() and not (self.pins_ttl or is_exclusive)
+        if margins.only_addresses and is_default:
+            return margins._replace(ttl_s=ADDRESS_TTL_S)
+        return margins
+
+
+def are_addresses(units: Collection[str]) -> bool:
+    """Return whether a set consists of floating addresses, and of targets that group them."""
+    ips = [ip_of(each) for each in units if not each.endswith(".target")]
+    return bool(ips) and all(ips)
 
 
 def path_of(name: str) -> str:
@@ -111,7 +128,8 @@ def _settings(table: Mapping[str, Any]) -> Settings:
         _count(table, "max_crashes", CrashLimit().most, 0, _MOST_CRASHES),
         _seconds(table, "crash_window", CrashLimit().window_s, 5, _DAY_S),
     )
-    return Settings(margins, _check(table["check"]) if "check" in table else None, crashes)
+    check = _check(table["check"]) if "check" in table else None
+    return Settings(margins, check, crashes, pins_ttl="ttl" in table and margins == Margins())
 
 
 def _check(table: object) -> CheckSettings:

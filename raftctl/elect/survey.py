@@ -75,6 +75,12 @@ def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]
     }
 
 
+def leases(session: Session) -> dict[int, dict[str, Any]]:
+    """Return all leases by their ids, as this host's node knows them. Raises Failure."""
+    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
+    return {each["id"]: each for each in session.call(f"{LEASES}.List", parameters)["leases"]}
+
+
 def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:
     """Return the unit's candidates from a result of `units`. Raises Failure if it has none."""
     if name not in found:

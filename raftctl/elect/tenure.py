@@ -10,18 +10,22 @@ tenure_states.py has the states and their transitions. This module performs the 
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.host import WATCHDOG_S, Host
 from raftctl.elect.queue import TIMEOUT_S, Place, Queue
+from raftctl.elect.settings import Settings
 from raftctl.elect.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
-from raftctl.margins import Margins
+from raftd.client.leases import SESSION_TTL_S
 from raftd.errors import CallFailed, LeaseLost
 
 STEP_S = 0.25
 """The longest pause of a holder."""
+LEVEL_S = 5.0
+"""How often a standby that waits for the short default TTL asks whether it is available."""
 
 
 class Loss(NamedTuple):
@@ -33,17 +37,17 @@ class Loss(NamedTuple):
 
 
 class Tenure:
-    """`wanted` are the times for new leases. A resumed lease keeps its own times.
+    """`margins` are the times of the current lease, which keeps them when it is resumed.
 
     Only `_apply` changes `position`. The other attributes are the data of its states."""
 
-    def __init__(self, wanted: Margins, queue: Queue, host: Host, files: Files) -> None:
-        self._wanted = wanted
+    def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
+        self._settings = settings
         self._queue = queue
         self._host = host
         self._files = files
-        self._saved = memory = files.recall() or Memory(0, None, wanted)
-        self.position = _recovered(memory, wanted, files)
+        self._saved = memory = files.recall() or Memory(0, None, settings.margins)
+        self.position = _recovered(memory, files)
         self.lease, self.margins = memory.lease, memory.margins
         """The lease is 0 in NO_LEASE."""
         self.place: Place | None = None
@@ -54,9 +58,11 @@ class Tenure:
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
         self._is_ready = False
         """systemd has been told that the agent has started."""
+        self._level_at = 0.0
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
-        queue.patience = self._patience
+        self.follow_set([each.name for each in files.members()])
+        queue.patience, queue.meanwhile = self._patience, self.attend
 
     @property
     def has_lock(self) -> bool:
@@ -79,51 +85,119 @@ class Tenure:
 
     # ---- the lease
 
+    def follow_set(self, units: Collection[str]) -> None:
+        """Choose the times for these units. A set that gains a service keeps its lease, but gets
+        the earlier stop that a service needs."""
+        self.wanted = wanted = self._settings.margins_for(units)
+        """The times for a new lease."""
+        self._fallback = self._settings.margins._replace(only_addresses=wanted.only_addresses)
+        """The times for a new lease that cannot be direct."""
+        self.margins = self.margins._replace(only_addresses=wanted.only_addresses)
+        if self.place is not None:
+            self.place.set_reserve(self.margins.term_s)
+        if min(wanted.ttl_s, self.margins.ttl_s) < SESSION_TTL_S:
+            self._host.hurry()
+
+    def needs_new_lease(self) -> bool:
+        """Return whether a standby should queue again, because its times are outdated."""
+        if self.margins == self.wanted or self.may_be_running:
+            return False
+        if self.margins != self._fallback:
+            return True
+        if self._host.now() >= self._level_at:
+            self._level_at = self._host.now() + LEVEL_S
+            with suppress(CallFailed):
+                return self._queue.has_direct_leases()
+        return False
+
     def join(self, state: str) -> Place:
         """Get a place in the queue, unless there is one. Raises CallFailed."""
         if self.position.claim is Claim.INHERITED:
-            try:
-                self.place = self._queue.join(state, self.lease, self.margins)
-            except LeaseLost:
+            if self.may_be_running or self.margins in {self.wanted, self._fallback}:
+                self._resume(state)
+            else:
                 self._apply(Change.RELEASED)
-                if self.may_be_running:
-                    self.doubt()
-                raise
-            self._apply(Change.JOINED)
         if self.position.claim is Claim.ABANDONED:
-            # A new leader would give the lease its full TTL again, and all hosts would wait for it.
+            # Otherwise all hosts might have to wait until the lease expires.
             self._queue.revoke(self.lease)
             self.lease = 0
             self._apply(Change.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
-            self.margins = self._wanted
-            self.place = self._queue.join(state, None, self.margins)
-            self.lease = self.place.lease
-            self._apply(Change.JOINED)
-            self._save()
+            self._take_lease(state)
         assert self.place is not None
         return self.place
+
+    def _resume(self, state: str) -> None:
+        try:
+            self.place = self._queue.join(state, self.lease, self.margins)
+        except LeaseLost:
+            self._apply(Change.RELEASED)
+            if self.may_be_running:
+                self.doubt()
+            raise
+        if self.position.is_guard_open and not self.hold:
+            self.place.rely_on(self.until)  # it may include the grace period of a reload
+        self._apply(Change.JOINED)
+
+    def _take_lease(self, state: str) -> None:
+        place, margins = None, self.wanted
+        if margins != self._fallback:
+            place = self._queue.join_direct(state, margins.ttl_s)
+        if place is None:
+            margins, self._level_at = self._fallback, self._host.now() + LEVEL_S
+            place = self._queue.join(state, None, margins)
+        place.set_reserve(margins.term_s)
+        self.place, self.lease, self.margins = place, place.lease, margins
+        self._apply(Change.JOINED)
+        self._save()
 
     def renew(self) -> Loss | None:
         """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
         if self.place is None:
             return None
-        until = self.place.until
         try:
-            self.place.check()
-            if not self.has_lock and self.place.acquire(0):
-                self._apply(Change.GRANTED)
+            self._follow_lease(self.place)
         except LeaseLost as lost:
             was_broken = self.place.until <= self._host.now() < self.until
             if self.may_be_running:  # if the lock was taken away, another host may get it soon
                 self.doubt()
             return Loss(lost.reason, was_broken)
+        return None
+
+    def _follow_lease(self, place: Place) -> None:
+        until = place.check()
+        if not self.has_lock and place.acquire(0):
+            self._apply(Change.GRANTED)
+        self._publish(until)
+
+    def _publish(self, until: float) -> None:
         if self.has_lock and self.may_be_running:
             self.until = until
             self._apply(Change.RENEWED)
             if self._memory != self._saved:
                 self._save()
-        return None
+
+    def attend(self) -> float:
+        """Publish a new deadline and feed the watchdog while the agent waits for something else.
+        Return the seconds until that is due again. The next `renew` reports a lost lease."""
+        self.feed()
+        if self.place is not None:
+            with suppress(LeaseLost):
+                self._publish(self.place.check())
+        return min(STEP_S, self.margins.tick_s / 2)
+
+    def prepare_successor(self) -> bool:
+        """Give the next process in this service time for its start, during which nothing renews the
+        lease. Return False if that is not possible now."""
+        if self.place is not None and self.place.is_direct:
+            try:
+                self._queue.extend(self.place)
+            except CallFailed:
+                return False
+        if self.renew() is not None or not self.is_fresh:
+            return False
+        self._host.feed(self._watchdog_s, now=True)
+        return True
 
     def release(self) -> None:
         """Give up the lease, after the set has stopped or while a hold keeps the lock. Without a
@@ -243,12 +317,26 @@ class Tenure:
 
     def pause(self) -> None:
         self.feed()
-        self._host.pause(self.within(min(STEP_S, self.margins.tick_s)))
+        end = self._host.now() + self.within(min(STEP_S, self.margins.tick_s))
+        while (left_s := end - self._host.now()) > 0 and not self.nap(left_s):
+            pass
+
+    def nap(self, seconds: float) -> bool:
+        """Sleep like `Host.pause`. A renewal is published immediately, and also ends the sleep."""
+        end = self._host.now() + seconds
+        is_interrupted = self._host.pause(seconds)
+        # With a short TTL, a restarted node must be found before the agent's next round.
+        if self._host.now() < end or self.margins.tick_s < STEP_S:
+            self.attend()
+        return is_interrupted
 
     def within(self, seconds: float) -> float:
         """So long, or less if the agent must act before."""
+        return min(self._before_deadline(seconds), self._watchdog_s / 3)
+
+    def _before_deadline(self, seconds: float) -> float:
         ahead = [self._left(self.margins.term_s), self._left(self.margins.kill_s)]
-        return min(seconds, self._watchdog_s / 3, *(each for each in ahead if each > 0))
+        return min([seconds, *(each for each in ahead if each > 0)])
 
     def become_ready(self) -> None:
         self._is_ready = True
@@ -258,30 +346,33 @@ class Tenure:
         if self._is_ready:
             self._host.feed(self._watchdog_s)
 
-    def feed_for_successor(self) -> None:
-        """Give the next process in this service the whole watchdog interval for its start."""
-        self._host.feed(self._watchdog_s, now=True)
-
     @property
     def _watchdog_s(self) -> float:
-        """If the agent freezes, the next one must still have time to kill the set."""
-        return WATCHDOG_S * (self.margins.tick_s if self.may_be_running and not self.hold else 1)
+        """If the agent freezes, the next one must still have time to kill the set. Addresses remove
+        themselves at the deadline, so their agent is replaced only after that has happened. With a
+        lease that is not direct, their processes may be those of an earlier release."""
+        margins, place = self.margins, self.place
+        if self._left(margins.ttl_s / 2) > WATCHDOG_S:
+            return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
+        if margins.stops_at_once and place is not None and place.is_direct:
+            return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
+        return WATCHDOG_S * margins.tick_s
 
     def _left(self, margin_s: float) -> float:
         return math.inf if self.hold else self.until - margin_s - self._host.now()
 
     def _patience(self) -> float:
+        """`attend` feeds the watchdog during all calls, except the one that opens the session."""
         self.feed()
         least = self.margins.tick_s / 2
-        return least if self.must_kill else max(least, self.within(TIMEOUT_S))
+        limit = self.within if self.place is None else self._before_deadline
+        return least if self.must_kill else max(least, limit(TIMEOUT_S))
 
 
-def _recovered(memory: Memory, wanted: Margins, files: Files) -> Position:
+def _recovered(memory: Memory, files: Files) -> Position:
     """Return the position in which the previous process has left this host."""
-    claim, run = Claim.NO_LEASE, Run.STOPPED
+    run = Run.STOPPED
     if memory.until is not None:
         run = Run.PERMITTED if files.permits() else Run.FORBIDDEN
-    if memory.lease:  # a standby takes a new lease if its times have changed
-        is_usable = run is not Run.STOPPED or memory.margins == wanted
-        claim = Claim.INHERITED if is_usable else Claim.ABANDONED
+    claim = Claim.INHERITED if memory.lease else Claim.NO_LEASE
     return Position(claim, run, Enforcer.WATCHDOG if files.is_fenced() else Enforcer.AGENT)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from raftctl.commands.status import fetch
 from raftctl.elect.files import Files
-from raftctl.elect.survey import do
+from raftctl.elect.survey import do, leases
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.reboot import turns
@@ -43,7 +43,7 @@ def restart_node(session: Session, host: Host, unit: str) -> str:
     name, lease = _take_turn(session, host)
     try:
         wait_until_none(session, host, danger)
-        _check_services()
+        _check_services(session)
     except BaseException:
         _release(session, lease)
         raise
@@ -74,14 +74,16 @@ def _release(session: Session, lease: int) -> None:
         do(session, calls.revoke(lease))
 
 
-def _check_services() -> None:
-    """Raises Failure if a service that runs here would lose its lock during the restart."""
+def _check_services(session: Session) -> None:
+    """Raises Failure if a service that runs here would lose its lock during the restart. A direct
+    lease is never at risk, because the node extends it by the grace period before it stops."""
     for name in sorted(Files("").elected()):
         files = Files(name)
         memory = files.recall()
         if memory is None or not files.permits() or files.hold() is not None:
             continue
-        if memory.margins.ttl_s - memory.margins.term_s < ABSENCE_S:
+        is_short = memory.margins.ttl_s - memory.margins.term_s < ABSENCE_S
+        if is_short and not leases(session).get(memory.lease, {}).get("direct"):
             sentence = f"refused: {name} runs on this host, and its ttl is too short for a restart"
             raise Failure(f"{sentence} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 

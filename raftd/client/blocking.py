@@ -39,7 +39,10 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 class BlockingNetwork:
     async def connect(self, path: str, deadline: Deadline) -> Connection:
         """Raises NoDaemon, NotAdmitted, TimedOut."""
-        return Connection(path, _Stream(_connect(path, deadline)))
+        return Connection(path, _Stream(self._open(path, deadline)))
+
+    def _open(self, path: str, deadline: Deadline) -> socket.socket:
+        return _connect(path, deadline)
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop

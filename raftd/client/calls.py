@@ -141,8 +141,9 @@ def grant(ttl: float) -> Call[Held]:
     return Call(f"{LEASES}.Grant", parameters, _held)
 
 
-def keep_alive(lease: int) -> Call[Held]:
-    return Call(f"{LEASES}.KeepAlive", {"lease": lease}, _held)
+def keep_alive(lease: int, *, grace: bool = False) -> Call[Held]:
+    """`grace` asks for 10 s more than the TTL. Daemons without direct leases refuse it."""
+    return Call(f"{LEASES}.KeepAlive", _given(lease=lease, grace=grace), _held)
 
 
 def revoke(lease: int) -> Call[bool]:
@@ -288,7 +289,7 @@ def _held(reply: Parameters) -> Held:
     waiting, token = (
         None if reply.get(name) is None else _number(reply, name) for name in ("waiting", "token")
     )
-    return Held(_number(reply, "lease"), ttl, until, waiting, token)
+    return Held(_number(reply, "lease"), ttl, until, waiting, token, reply.get("direct") is True)
 
 
 def _events(reply: Parameters) -> tuple[Event, ...]:

@@ -9,17 +9,24 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Protocol
 
 from raftd.client import protocol
 from raftd.client.deadline import Deadline
-from raftd.client.errors import CallError, Disconnected, NoAnswer, NoDaemon, NotAdmitted
+from raftd.client.errors import CallError, Disconnected, NoAnswer, NoDaemon, NotAdmitted, TimedOut
 from raftd.client.protocol import Reply
 
 MAX_PATH_BYTES = 107
 """unix(7): sun_path has 108 bytes, and a final NUL."""
 RECEIVE_BYTES = 1 << 16
+
+Meanwhile = Callable[[], float]
+"""Does a blocking program's urgent work during a slow call. Returns the seconds until it must be
+called again."""
+_SLOW_S = 0.02
+"""A call that takes longer than this is slow."""
 
 
 class Stream(Protocol):
@@ -59,7 +66,11 @@ class Connection:
         self._is_closed = False
 
     async def call(
-        self, method: str, parameters: Mapping[str, Any] | None, deadline: Deadline
+        self,
+        method: str,
+        parameters: Mapping[str, Any] | None,
+        deadline: Deadline,
+        meanwhile: Meanwhile | None = None,
     ) -> dict[str, Any]:
         """Return the reply's parameters.
 
@@ -67,6 +78,11 @@ class Connection:
         """
         await self.send(method, parameters, deadline)
         try:
+            seconds = _SLOW_S
+            while meanwhile is not None and not deadline.is_within(seconds):
+                with suppress(TimedOut):
+                    return (await self.receive(Deadline(self._path, seconds))).parameters
+                seconds = meanwhile()
             return (await self.receive(deadline)).parameters
         except CallError:
             raise

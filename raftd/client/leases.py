@@ -33,6 +33,7 @@ RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
 LOOK_S = 1.0
 """How often a program that waits looks at the clock. The machine may have slept meanwhile."""
+_SESSION = calls.session(None)
 
 
 def boot_time() -> float:
@@ -163,8 +164,8 @@ class AsyncSession:
         end = time.monotonic() + self._look_s
         while self._is_behind and (left := end - time.monotonic()) > 0:
             await self._listen(left)
-        remaining = self.remaining
-        if self._lost is None and remaining <= self._reserve:
+        is_short = self._held.until - boot_time() <= self._reserve
+        if is_short and self.remaining <= self._reserve and self._lost is None:
             self._lost = f"raftd could not keep it alive for {self._held.ttl - self._reserve:.3g} s"
         if self._lost is not None:
             raise SessionLost(self.id, self._lost)
@@ -230,13 +231,15 @@ class AsyncSession:
         self._is_cut = False
 
     def _take(self, reply: Reply) -> None:
-        self._held = calls.session(self.id).answer(reply.parameters)
+        """A restarted daemon can report an earlier `until` than its predecessor. Both are valid."""
+        held, until = _SESSION.answer(reply.parameters), self._held.until
+        self._held = held if held.until >= until else replace(held, until=until)
         self._is_behind = self._held.until <= boot_time()
 
     def _refused(self, error: CallError) -> None:
         """The daemon has ended the session, or cannot resume it yet."""
         self._is_cut = True
-        failure = explain(error, calls.session(self.id).method)
+        failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
             self._lose(failure.reason)
         elif not isinstance(failure, NoQuorum | OutcomeUnknown | Busy):

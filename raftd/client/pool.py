@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 
 from raftd.client import discovery
 from raftd.client.calls import Call
-from raftd.client.connection import Connection
+from raftd.client.connection import Connection, Meanwhile
 from raftd.client.deadline import Deadline
 from raftd.client.errors import CallError, NoAnswer
 from raftd.client.repeating import pause_after
@@ -56,7 +56,9 @@ class Pool:
         self._idle: list[Connection] = []
         self._process = os.getpid()
 
-    async def do(self, call: Call[T], timeout: float | None = None) -> T:
+    async def do(
+        self, call: Call[T], timeout: float | None = None, meanwhile: Meanwhile | None = None
+    ) -> T:
         """Return the answer to a call. Raises CallFailed."""
         deadline = self.deadline(self.timeout if timeout is None else timeout)
         async with self._network.room(deadline):
@@ -64,7 +66,7 @@ class Pool:
                 parameters = call.within(deadline.left())
                 try:
                     connection = await self._connect(deadline)
-                    answer = await connection.call(call.method, parameters, deadline)
+                    answer = await connection.call(call.method, parameters, deadline, meanwhile)
                     self._idle.append(connection)
                     return call.answer(answer)
                 except CallError as error:
@@ -72,6 +74,8 @@ class Pool:
                     return call.refused(error)
                 except NoAnswer as error:
                     await self._pause(error, deadline, changes=call.changes)
+                    if meanwhile is not None:
+                        meanwhile()
 
     async def stream(self, call: Call[T], deadline: Deadline | None = None) -> Connection:
         """Make a call that has many replies. Returns the connection that they come from, which

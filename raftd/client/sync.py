@@ -161,12 +161,11 @@ class Client:
         """Begin a session: a lease that the daemon keeps alive as long as this program runs.
 
         `reserve` is the number of seconds that the program needs to stop its work: 1 by default, at
-        most 10. It gets SessionLost so long before the session is over. With more than 5, an
-        election can be enough for that.
+        most 10. It gets SessionLost so long before the session is over.
 
         `ttl` is how long the session outlasts a failure of this host: 1 to 60 seconds instead of
-        15. Then `reserve` may be anything that an election cannot use up; otherwise this raises
-        Invalid. Its default shrinks in proportion to a shorter `ttl`.
+        15. Then `reserve` may be up to two thirds of it; if it leaves too little time for a
+        renewal, this raises Invalid. Its default shrinks in proportion to a shorter `ttl`.
         """
         return Session(run(AsyncSession.open(self._pool, reserve, timeout, ttl=ttl)))
 

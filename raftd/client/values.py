@@ -97,13 +97,15 @@ class Held:
     """Nobody else gets what belongs to the lease `id` before `until`: seconds on CLOCK_BOOTTIME.
 
     If the session has asked for a lock, `token` says that it has it, and `waiting` how many others
-    are before it. If both are None, the daemon does not know it yet."""
+    are before it. If both are None, the daemon does not know it yet. A `direct` lease is renewed by
+    a majority of the voters, without the leader."""
 
     id: int
     ttl: float
     until: float
     waiting: int | None = None
     token: int | None = None
+    direct: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,45 @@
+"""What the agent adds to the client library's locks and connections."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import signal
+import socket
+from dataclasses import replace
+
+from raftd.client.blocking import BlockingNetwork
+from raftd.client.deadline import Deadline
+from raftd.client.locks import AsyncLock
+
+
+class SignallingNetwork(BlockingNetwork):
+    """Its sockets send SIGURG when a reply arrives, so that a renewal ends `Host.pause`. Unlike
+    SIGIO, that signal is ignored by default."""
+
+    def _open(self, path: str, deadline: Deadline) -> socket.socket:
+        connected = super()._open(path, deadline)
+        fcntl.fcntl(connected, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(connected, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(connected, fcntl.F_SETFL, os.O_ASYNC)
+        return connected
+
+
+class Lock(AsyncLock):
+    """A lock whose holder can be replaced by another process, and whose reserve can change."""
+
+    @property
+    def is_direct(self) -> bool:
+        return self._held.direct
+
+    @property
+    def checked_until(self) -> float:
+        """`until` without reading further replies, one of which could report a loss."""
+        return self._held.until
+
+    def rely_on(self, until: float) -> None:
+        if self._lost is None and until > self._held.until:
+            self._held = replace(self._held, until=until)
+
+    def set_reserve(self, seconds: float) -> None:
+        self._reserve = seconds
