@@ -1,6 +1,8 @@
 """`Keeper`: adds an address to an interface, keeps it there, and announces it.
 
 Call `turn` at the start, whenever something may have changed, and at the time that it returns.
+The keeper removes the address at the lease's deadline. It adds the address again if the deadline
+advances, which happens if the agent was only delayed and this host still has the lock.
 """
 
 from __future__ import annotations
@@ -24,23 +26,38 @@ PATIENCE_S = 5
 """How long the interface may be down, for example while the network is restarted."""
 MOST_REMOVALS = 10
 """If the address is removed more often within seconds, there is no point in going on."""
+LOOK_S = 0.5
+"""How often the deadline is read. A deadline can appear or move closer, and a timeout does not
+count the time during which the host is suspended."""
+WITHDRAWN_S = 0.05
+"""How often the deadline is read after it has passed."""
 
 
 class Keeper:
-    """`rivals` are the MAC addresses of other devices that have the address, too."""
+    """`rivals` are the MAC addresses of other devices that have the address, too. `time_left`
+    returns the seconds until the deadline."""
 
     def __init__(
-        self, place: Place, kernel: Kernel, neighbours: Neighbours, warn: Callable[[str], None]
+        self,
+        place: Place,
+        kernel: Kernel,
+        neighbours: Neighbours,
+        warn: Callable[[str], None],
+        time_left: Callable[[], float],
     ) -> None:
         self._ip = place.ip
         self._place = place
         self._kernel = kernel
         self._neighbours = neighbours
         self._warn = warn
+        self._time_left = time_left
+        self._due = 0.0
+        """When the address next needs attention, apart from its deadline."""
+        self._is_withdrawn = False
         self._link: Link | None = None
         """As it was in the last turn. None if it was down."""
         self._patience_ends = 0.0
-        self._is_added = False
+        self.is_added = False
         self._removals = 0
         self._gap = 0
         self._next_announcement = 0.0
@@ -48,12 +65,28 @@ class Keeper:
         self.rivals: dict[bytes, float] = {}
         """With the time when each was last heard."""
 
-    def turn(self, now: float) -> float:
-        """Returns when the next turn is due. Raises CannotHave."""
+    def turn(self, now: float, *, has_news: bool = True) -> float:
+        """Return when the next turn is due. Raises CannotHave and OSError.
+
+        `has_news` is False if neither the kernel nor a neighbour has reported anything."""
+        if has_news or now >= self._due:
+            self._due = self._keep(now)
+        if (left_s := self._time_left()) > 0:
+            return min(self._due, now + min(left_s, LOOK_S))
+        if not self._is_withdrawn:
+            self._kernel.withdraw(self._ip, self._place.interface)
+            self._is_withdrawn, self.is_added, self._due = True, False, now
+            self._warn(f"{self._ip} is withdrawn: its agent has not confirmed the lock in time")
+        return now + WITHDRAWN_S
+
+    def _keep(self, now: float) -> float:
+        """The deadline is checked directly before each action, because any call may be slow."""
         owners = self._neighbours.owners()
         link = self._kernel.link(self._place.interface)
         if link is None or not link.is_up:
             return self._wait(now, link)
+        if self._time_left() <= 0:
+            return now
         was_missing = self._add(link)
         if self._is_disputed(now, owners) or was_missing or link != self._link:
             self._gap = 0
@@ -91,18 +124,22 @@ class Keeper:
             is_missing = self._kernel.add(*self._place)
         except OSError as error:
             raise CannotHave(f"{link.name} refuses {self._ip}: {error.strerror}") from error
-        if is_missing and self._is_added:
+        if is_missing and self.is_added:
             self._removals += 1
             if self._removals > MOST_REMOVALS:
                 raise CannotHave(f"something removes {self._ip} from {link.name} again and again")
             self._warn(f"{self._ip} was removed from {link.name}, and has been added again")
-        self._is_added = True
+        if self._is_withdrawn:
+            self._warn(f"{self._ip} is back: this host still has the lock")
+        self._is_withdrawn, self.is_added = False, True
         return is_missing
 
     def _announce(self, now: float, link: Link) -> None:
         try:
-            self._kernel.renew(*self._place)
-            self._neighbours.announce(link)
+            if self._time_left() > 0:  # a renewal would add a missing address
+                self._kernel.renew(*self._place)
+            if self._time_left() > 0:
+                self._neighbours.announce(link)
         except OSError as error:
             self._warn(f"{self._ip} cannot be announced on {link.name}: {error.strerror}")
         self._next_announcement = now + GAPS_S[self._gap]

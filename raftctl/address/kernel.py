@@ -139,6 +139,16 @@ class Kernel:
         ip, network, index, _ = address
         self._request(_DELETE_ADDRESS, 0, _about(ip, index, network.prefixlen))
 
+    def withdraw(self, ip: Address, index: int | None = None) -> None:
+        """Remove a floating address from one interface or from all, if it is there."""
+        for each in self.addresses():
+            if each.ip == ip and each.is_floating and index in {None, each.interface}:
+                try:
+                    self.remove(each)
+                except OSError as error:
+                    if error.errno != errno.EADDRNOTAVAIL:  # the agent has just removed it
+                        raise
+
     def _links(self, index: int = 0) -> Iterator[Link]:
         """All, or the one with this number."""
         request = _LINK.pack(0, 0, index, 0, 0)

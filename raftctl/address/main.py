@@ -4,7 +4,8 @@
     address remove NAME    removes the address, if `keep` has added it
 
 `keep` removes the address when it ends. If it was killed, systemd runs `remove` (ExecStopPost=). If
-that fails, too, the kernel removes the address (LIFETIME_S).
+that fails, too, the kernel removes the address (LIFETIME_S). `keep` also removes the address when
+the lease of its agent is about to expire, but keeps running: see keeper.py.
 
 For the agent, /run/raftd-address/IP has the MAC address of each other device with the address.
 """
@@ -18,6 +19,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
+from raftctl.address.deadline import deadline
 from raftctl.address.interface import choose
 from raftctl.address.keeper import Keeper
 from raftctl.address.kernel import Kernel
@@ -28,6 +30,7 @@ from raftctl.exit_codes import ExitCode
 from raftctl.notify import notify
 
 _ERROR, _WARNING = 3, 4
+_NOTIFY_S = 0.01
 
 
 def main(argv: Sequence[str]) -> int:
@@ -60,21 +63,36 @@ def _keep(name: str) -> None:
     if link is None:
         raise CannotHave("the interface has just vanished")
     neighbours = Neighbours(wanted.ip, link)
-    keeper = Keeper(place, kernel, neighbours, lambda text: _say(_WARNING, text))
+    keeper = Keeper(
+        place,
+        kernel,
+        neighbours,
+        warn=lambda text: _say(_WARNING, text),
+        time_left=lambda: deadline(name) - _now(),
+    )
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
-        due = keeper.turn(time.monotonic())
-        notify(f"READY=1\nSTATUS={wanted.ip} is on {link.name}")
-        told = None
+        due = keeper.turn(_now())
+        told, was_added = None, False
         while True:
+            if keeper.is_added != was_added:
+                status = f"is on {link.name}\nREADY=1" if keeper.is_added else "is withdrawn"
+                with suppress(TimeoutError):  # a hung systemd must not delay the removal
+                    notify(f"STATUS={wanted.ip} {status}", _NOTIFY_S)
+                    was_added = keeper.is_added
             if (rivals := sorted(keeper.rivals)) != told:
                 _tell_agent(str(wanted.ip), told := rivals)
-            patience = max(0, due - time.monotonic())
-            select.select([kernel.fileno(), neighbours.fileno()], [], [], patience)
-            kernel.forget_changes()
-            due = keeper.turn(time.monotonic())
+            patience = max(0, due - _now())
+            news, _, _ = select.select([kernel.fileno(), neighbours.fileno()], [], [], patience)
+            if news:
+                kernel.forget_changes()
+            due = keeper.turn(_now(), has_news=bool(news))
     finally:
         _remove(name)
+
+
+def _now() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _tell_agent(ip: str, rivals: Sequence[bytes]) -> None:
@@ -87,10 +105,7 @@ def _remove(name: str) -> None:
         ip = parse(name).ip
     except CannotHave:
         return  # `keep` has said why
-    kernel = Kernel()  # a new one, because a signal can interrupt a request
-    for address in kernel.addresses():
-        if address.ip == ip and address.is_floating:
-            kernel.remove(address)
+    Kernel().withdraw(ip)  # a new socket, because a signal can interrupt a request
 
 
 def _say(priority: int, text: str) -> None:

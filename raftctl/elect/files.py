@@ -4,7 +4,10 @@
                                 ConditionFileNotEmpty= for it. While this host may run the set, it
                                 has the lease and `until` in ms. An agent of raftd 0.1 keeps the
                                 same there for its own use, so the guard never blocks one.
-/run/raftd-elect/NAME.lease     The agent's lease and its times, for the next process.
+/run/raftd-elect/NAME.lease     The agent's lease and its times, for the next process. A newline
+                                at its end tells the set's addresses to enforce `until`. There is
+                                none in maintenance mode, and earlier releases write none.
+/run/raftd-elect/IP-24.deadline A link to that file for each address: see raftctl.address.deadline.
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent looks after the set.
 /run/raftd-elect/AGENT.failed   Why the service AGENT has failed. Its unit file writes this.
@@ -19,7 +22,7 @@ The last ones are in /etc because generators run before a separate /var is mount
 raftctl.fence.files has those that the agent shares with the fence keeper.
 """
 
-# ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123
+# ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123, PTH211
 # pathlib would cost each agent 0.6 MB
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from raftctl.elect.unit import AGENT, TRIGGERS, elected_by
+from raftctl.elect.unit import AGENT, TRIGGERS, address_of, elected_by
 from raftctl.elect.unit_set import ALIAS, NEEDS_A_PATH, Member
 from raftctl.fence.files import FenceFiles
 from raftctl.margins import Margins
@@ -66,6 +69,10 @@ class Files(FenceFiles):
         super().__init__(name, TOP if top is None else top)
         self._permit = f"{self._run}/{name}"
         self._hold = f"{self._saved}/{name}.hold"
+        self._is_held = bool(numbers_in(self._hold))
+        self._addresses = _addresses_in(Files.members(self))
+        self._linked: set[str] = set()
+        """The addresses that this process has linked to its lease since the set was started."""
 
     # ---- the lease and the permit
 
@@ -75,8 +82,25 @@ class Files(FenceFiles):
         numbers = (lease, (until or 0) * 1000, margins.ttl_s * 1000, stop_ms)
         if margins.fences:
             overwrite(f"{self._permit}.fenced", b"%20d" % lease)
-        overwrite(f"{self._permit}.lease", b"%20d %20d %6d %6d" % numbers)
+        end = b"" if until is None or self._is_held else b"\n"
+        overwrite(f"{self._permit}.lease", b"%20d %20d %6d %6d" % numbers + end)
+        self._link(set() if until is None else self._addresses)
         overwrite(self._permit, b"%20d %20d" % numbers[:2] if permits else b"")
+
+    def _link(self, addresses: set[str]) -> None:
+        """Let the processes of these addresses find and read the lease file."""
+        for each in addresses - self._linked:
+            os.chmod(f"{self._permit}.lease", 0o644)
+            remove(new := f"{self._permit}.link")
+            os.symlink(f"{self._name}.lease", new)
+            os.replace(new, f"{self._run}/{each}.deadline")
+        self._linked = addresses
+
+    def _unlink(self, addresses: set[str]) -> None:
+        for each in addresses:
+            with suppress(OSError):
+                if os.readlink(link := f"{self._run}/{each}.deadline") == f"{self._name}.lease":
+                    os.unlink(link)
 
     def recall(self) -> Memory | None:
         own, permit = numbers_in(f"{self._permit}.lease"), numbers_in(self._permit)
@@ -102,6 +126,7 @@ class Files(FenceFiles):
         remove(f"{self._permit}.agent")
         if self.hold() is not None:
             return True
+        self._unlink(self._addresses)
         remove(f"{self._permit}.lease")
         remove(f"{self._permit}.fenced")
         if self._name in self.elected():
@@ -130,9 +155,16 @@ class Files(FenceFiles):
         if lease is None:
             remove(self._hold)
         else:
+            self._mark_held(is_held=True)  # first, because the disk may be slow
             self._replace(self._hold, f"{lease}\n", sync=True)
         with self._directory() as directory:
             os.fsync(directory)
+        self._mark_held(is_held=lease is not None)
+
+    def _mark_held(self, *, is_held: bool) -> None:
+        self._is_held = is_held
+        if (memory := self.recall()) is not None:
+            self.remember(memory, permits=self.permits())
 
     # ---- sets
 
@@ -149,6 +181,8 @@ class Files(FenceFiles):
 
     def save(self, members: Sequence[Member], others: dict[str, list[Member]]) -> bool:
         """Returns False, and saves nothing, if `others` are no longer the other sets."""
+        former, self._addresses = self._addresses, _addresses_in(members)
+        self._unlink(former - self._addresses)
         path = f"{self._saved}/{self._name}.set"
         text = "".join(f"{m.name} {m.role} {m.starts:d} {m.group}\n" for m in members)
         if text and text == text_of(path):
@@ -277,6 +311,10 @@ class Files(FenceFiles):
             if sync:
                 os.fsync(file)
         os.replace(new, path)
+
+
+def _addresses_in(members: Sequence[Member]) -> set[str]:
+    return {address_of(each.name) for each in members} - {""}
 
 
 def _is_agent(unit: str) -> bool:

@@ -106,6 +106,7 @@ class Holding:
         if self._close_ranks(self.lease, place.lease, further):
             place.check()
             tenure.inherit()
+            tenure.renew()  # the disk may have been slow, and addresses have a deadline again
         elif tenure.may_be_running:  # stop first
             tenure.doubt()
             tenure.save_hold(None)

@@ -118,9 +118,17 @@ def unescaped(name: str) -> str:
     )
 
 
+def address_of(unit: str) -> str:
+    """Return the instance of a floating address without escapes, such as 192.0.2.10-24-eth1, or an
+    empty string for any other unit."""
+    if not unit.startswith(ADDRESS):
+        return ""
+    return unescaped(unit.removeprefix(ADDRESS)).replace("/", "-").replace("\0", "")
+
+
 def ip_of(unit: str) -> str:
     """Of a floating address. Empty for other units."""
-    return unit.removeprefix(ADDRESS).partition("-")[0] if unit.startswith(ADDRESS) else ""
+    return address_of(unit).partition("-")[0]
 
 
 def show(*names: str) -> tuple[str, ...]:

@@ -125,3 +125,29 @@ def test_the_address_of_a_member_is_not_elected(three_hosts: Hosts) -> None:
     shown = node1.properties(agent, "ExecMainStatus", "ActiveState")
     assert shown == {"ExecMainStatus": "6", "ActiveState": "failed"}
     assert not has(node1, "192.0.2.3")
+
+
+def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
+    three_hosts: Hosts,
+) -> None:
+    (unit, ip), first, second = IPV4, three_hosts["node1"], three_hosts["node2"]
+    agent = f"raftd-elect@{unit}"
+    # systemd must not replace the frozen agent, because the next one would remove the address.
+    first.sh(f"mkdir /run/systemd/system/{agent}.service.d")
+    first.write(f"/run/systemd/system/{agent}.service.d/a.conf", "[Service]\nRestart=no\n")
+    for machine in (first, second):
+        machine.run("systemctl", "enable", "--now", agent)
+        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^runs here|^node1 runs'")
+    first.sh(f"kill -STOP $(systemctl show {agent} -P MainPID)")
+    three_hosts.cut("node1")
+    second.until(f"systemctl is-active {unit}")
+    assert not has(first, ip)
+    assert f"{ip} is withdrawn" in first.journal("-u", unit)
+
+    three_hosts.heal("node1")
+    first.until(f"systemctl is-failed {agent}")
+    first.run("systemctl", "start", agent)
+    first.until(f"systemctl show {agent} -P StatusText | grep '^node2 runs'")
+    second.run("systemctl", "stop", agent)
+    first.until(f"systemctl show {agent} -P StatusText | grep '^runs here'")
+    assert has(first, ip)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from ipaddress import ip_address
 
 import pytest
 
 from raftctl.address.interface import Place
-from raftctl.address.keeper import GAPS_S, MOST_REMOVALS, PATIENCE_S, Keeper
+from raftctl.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, Keeper
 from raftctl.address.kernel import LIFETIME_S, Kernel, Link
 from raftctl.address.name import Address
 from raftctl.address.neighbours import Neighbours
@@ -31,7 +32,10 @@ class Host(Kernel, Neighbours):
         self.announced: list[float] = []
         self.claims: set[bytes] = set()
         self.warnings: list[str] = []
-        self.keeper = Keeper(PLACE, self, self, self.warnings.append)
+        self.deadline = math.inf
+        self.stalls_in = ""
+        """The call that takes until after the deadline."""
+        self.keeper = Keeper(PLACE, self, self, self.warnings.append, self.time_left)
         self.due = self.now
 
     def run(self, seconds: float) -> None:
@@ -40,16 +44,30 @@ class Host(Kernel, Neighbours):
         while self.due <= end:
             self.now = max(self.now, self.due)
             assert not self.announced or self.now < self.expires
-            self.turn()
+            self.turn(has_news=False)
         self.now = end
 
-    def turn(self) -> None:
+    def turn(self, *, has_news: bool = True) -> None:
         """Something has happened."""
-        self.due = self.keeper.turn(self.now)
-        assert self.due > self.now
+        began = self.now
+        self.due = self.keeper.turn(began, has_news=has_news)
+        assert self.due > began
+
+    def time_left(self) -> float:
+        return self.deadline - self.now
+
+    def _call(self, name: str) -> None:
+        assert name == "link" or self.time_left() > 0, f"{name} after the deadline"
+        if name == self.stalls_in:
+            self.now = self.deadline + 1
+
+    def withdraw(self, ip: Address, index: int | None = None) -> None:
+        assert (ip, index) == PLACE[:2]
+        self.has_address = False
 
     def link(self, index: int) -> Link | None:
         assert index == PLACE.interface
+        self._call("link")
         return self.state
 
     def macs(self) -> set[bytes]:
@@ -57,6 +75,7 @@ class Host(Kernel, Neighbours):
 
     def add(self, ip: Address, index: int, length: int) -> bool:
         assert (ip, index, length) == PLACE
+        self._call("add")
         if self.refuses is not None:
             raise self.refuses
         was_missing, self.has_address = not self.has_address, True
@@ -64,10 +83,12 @@ class Host(Kernel, Neighbours):
 
     def renew(self, ip: Address, index: int, length: int) -> None:
         assert self.has_address
+        self._call("renew")
         self.expires = self.now + LIFETIME_S
 
     def announce(self, link: Link) -> None:
         assert self.has_address
+        self._call("announce")
         self.announced.append(self.now - 1000)
 
     def owners(self) -> set[bytes]:
@@ -188,3 +209,49 @@ def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Ho
         assert [*host.keeper.rivals] == [OTHER]
     host.run(6)
     assert not host.keeper.rivals
+
+
+# ---- the lease's deadline
+
+
+@pytest.mark.parametrize("state", [UP, DOWN])
+def test_an_address_is_removed_at_the_deadline_and_returns_if_the_deadline_advances(
+    host: Host, state: Link
+) -> None:
+    host.run(100)
+    host.deadline, host.state = host.now + 2.25, state
+    host.turn()
+    host.run(2.24)
+    assert host.has_address
+    host.run(0.02)
+    assert not host.has_address
+    host.state, host.claims = UP, {OTHER}
+    host.turn()
+    host.run(10)
+    assert not host.has_address
+    host.announced.clear()
+    host.deadline = host.now + 2
+    host.run(0.1)
+    assert host.has_address
+    assert len(host.announced) == 1
+    assert [each.split()[2] for each in host.warnings] == ["withdrawn:", "back:"]
+
+
+@pytest.mark.parametrize("call", ["link", "add", "renew"])
+def test_nothing_is_added_or_announced_after_a_stall_beyond_the_deadline(call: str) -> None:
+    host = Host()
+    host.deadline, host.stalls_in = host.now + 2, call
+    host.turn()
+    assert not host.has_address
+    assert host.announced == []
+
+
+def test_an_idle_keeper_only_reads_the_deadline(host: Host) -> None:
+    host.run(51)
+    host.deadline, host.stalls_in = host.now + 100, "link"
+    host.run(18)
+    host.deadline = host.now  # as after a suspend
+    host.stalls_in = ""
+    assert host.has_address
+    host.run(LOOK_S)
+    assert not host.has_address
