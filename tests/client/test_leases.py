@@ -202,6 +202,19 @@ def test_a_session_is_resumed_when_the_daemon_was_restarted(
     assert asked(daemon, "Session") == [{}, {"resume": 8}, {"resume": 8}]
 
 
+def test_a_resumed_session_relies_on_the_grace_period_of_the_earlier_daemon(
+    client: Client, daemon: FakeDaemon, clock: Clock
+) -> None:
+    streams = iter([Stream([held(1025)], ends=True), Stream([held(1016, ttl=14)])])
+    daemon.answers["Session"] = lambda _: next(streams)
+    with client.session() as session:
+        while session.ttl == 15:
+            session.wait(0.01)
+        clock.now = 1020
+        session.check()
+        assert session.until == 1025
+
+
 def test_a_session_whose_lease_has_ended_cannot_be_resumed(
     client: Client, daemon: FakeDaemon, clock: Clock
 ) -> None:

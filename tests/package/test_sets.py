@@ -120,9 +120,9 @@ def test_unsafe_sets_are_refused_with_advice_that_works(host):
                 host.sh(command)
         host.until(f"systemctl is-active {unit}")
 
-    host.sh("mkdir -p /etc/raftd/units; echo 'ttl = 2' >/etc/raftd/units/s.toml")
+    host.sh("mkdir -p /etc/raftd/units; printf 'ttl = 10\\nstop_time = 8' >/etc/raftd/units/s.toml")
     assert host.run("systemctl", "restart", "raftd-elect@s", check=False).returncode != 0
-    host.until("journalctl -u raftd-elect@s | grep 's.toml: .*election_timeout_ms'")
+    host.until("journalctl -u raftd-elect@s | grep 's.toml: .*too little time to renew'")
     host.sh("dpkg --remove raftd; systemctl start a; systemctl is-active a")
 
 

@@ -20,6 +20,7 @@ import pytest
 import trio
 import trio.testing
 
+from raftctl.address.deadline import LEAD_TICKS
 from raftctl.elect import crashes, fitness
 from raftctl.elect.agent import Agent
 from raftctl.elect.election import Election
@@ -27,12 +28,12 @@ from raftctl.elect.queue import Queue
 from raftctl.elect.settings import Settings
 from raftctl.elect.states import State
 from raftd.client import deadline, leases, locks
+from raftd.state_machine.features import SUPPORTED
 from raftd.workloads.keys import DRAINED
-from tests.raftctl.elections_host import ADDRESS, FakeFiles, FakeHost
+from tests.raftctl.elections_host import ADDRESS, UNIT, FakeFiles, FakeHost
 from tests.raftctl.elections_nodes import NODES, Nodes, Sockets
 from tests.raftctl.elections_watchdog import Watchdog
 
-UNIT = "app.service"
 BOOTED = 1000.0
 
 
@@ -76,7 +77,7 @@ class Thread:
 class Process(Thread):
     def __init__(self, world: World, main: Callable[[], None]) -> None:
         super().__init__(lambda: None if self._is_killed else main())
-        self.wakes_at = 0.0
+        self.wakes_at = self.frozen_until = 0.0
         self.is_ready: Callable[[], bool] = bool
         self._is_killed = False
         self._world = world
@@ -86,6 +87,8 @@ class Process(Thread):
         if not self._is_killed:
             self.wakes_at, self.is_ready = self._world.now + seconds + 1e-9, is_ready
             self.pause()
+        if self._world.now < self.frozen_until and not self._is_killed:
+            self.sleep(self.frozen_until - self._world.now)
         if self._is_killed:
             raise Killed
 
@@ -103,8 +106,8 @@ def make_world(tmp_path, monkeypatch):
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     os.sched_setaffinity(0, [cores[worker % len(cores)]])
 
-    def make_world(*names, election_s=2.5):
-        worlds.append(world := World(tmp_path, names, election_s))
+    def make_world(*names, election_s=2.5, unit=UNIT, level=SUPPORTED):
+        worlds.append(world := World(tmp_path, names, election_s, unit, level))
         clock = SimpleNamespace(monotonic=lambda: world.now)
         for module in (deadline, leases, locks):
             monkeypatch.setattr(module, "time", clock)
@@ -118,15 +121,18 @@ def make_world(tmp_path, monkeypatch):
 
 
 class World:
-    """The machines, their nodes, and the clock. `election_s` is the longest election timeout."""
+    """The machines, their nodes, and the clock. `election_s` is the longest election timeout,
+    and `level` is the feature level that a node supports until it is restarted."""
 
-    def __init__(self, directory, names, election_s) -> None:
+    def __init__(self, directory, names, election_s, unit, level) -> None:
+        self.unit = unit
+        self.least = 0
         self.most = 1
-        """On so many hosts the unit may run."""
+        """The unit must run on at least and on at most so many hosts."""
         self.can_write = True
         self.processes: list[Process] = []
         self.machines = {name: Machine(self, name) for name in names}
-        self.nodes = Nodes(directory, election_s, lambda: self.now, self._wake_up)
+        self.nodes = Nodes(directory, election_s, level, lambda: self.now, self._wake_up)
         self._clock = trio.testing.MockClock(autojump_threshold=0)
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
@@ -197,17 +203,18 @@ class World:
         self._nap.cancel()
 
     def check(self) -> None:
-        assert len(self.running()) <= self.most, f"at {self.now:.1f} s it runs on {self.running()}"
+        running = self.running()
+        assert self.least <= len(running) <= self.most, f"at {self.now:.2f} s it runs on {running}"
 
     def running(self) -> list[str]:
         machines = self.machines.values()
-        return [each.name for each in machines if each.has_processes or each.has_address]
+        return [each.name for each in machines if each.has_processes or each.shows_address]
 
     # ---- what an administrator sees and does
 
     def queue(self):
         """The claims for the lock."""
-        return self.do(partial(self.nodes.claims, UNIT))
+        return self.do(partial(self.nodes.claims, self.unit))
 
     def states(self) -> dict[str, str]:
         return {each.node: each.process.decode() for each in self.queue()}
@@ -236,7 +243,8 @@ class Machine:
         self.world = world
         self.name = name
         self.process: Process | None = None
-        self.elected = UNIT
+        self.elected = world.unit
+        self.has_service = world.unit == UNIT
         self.settings = Settings()
         self.watchdog = Watchdog(self, partial(Process, world))
         self.files = FakeFiles(self)
@@ -255,6 +263,8 @@ class Machine:
         self.needs_address = self.has_address = False
         self.result = "success"
         self.starts = 0
+        self.exec_s = 0.3
+        """The time that a reloaded agent needs to start."""
         self.start_s = 0.1
         self.stop_s = 0.1
         self.lives_s = float("inf")
@@ -270,7 +280,16 @@ class Machine:
 
     @property
     def has_processes(self) -> bool:
-        return self.is_started or self.has_leftovers
+        return self.has_service and (self.is_started or self.has_leftovers)
+
+    @property
+    def shows_address(self) -> bool:
+        """The address's process withdraws it at the published deadline. This is modelled only for
+        sets without a service, so that the other tests depend on the agent alone."""
+        if not self.has_address or self.has_service or self.files.hold():
+            return self.has_address
+        _, until, margins = self.files.recall()
+        return until is None or self.world.now < until - LEAD_TICKS * margins.tick_s
 
     @property
     def is_started(self) -> bool:
@@ -286,7 +305,8 @@ class Machine:
         self._election().run()
         while self.agent.state is State.REPLACED:
             self.sockets.close()
-            self.process.sleep(0.3)
+            self.process.sleep(self.exec_s)
+            assert self.world.now <= self.watchdog_at or self.delay is not float, "watchdog"
             carried = fitness.encode(self.agent.fitness)
             election = self._election(must_end=self.host.must_end)
             self.agent.fitness = fitness.decode(carried)

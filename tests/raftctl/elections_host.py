@@ -8,6 +8,9 @@ from raftctl.elect.host import Command, Host
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 """If the unit needs it, systemd starts both."""
+UNIT = "app.service"
+TARGET = "app.target"
+"""If this is elected, it has the address, and UNIT as a part unless the machine has no service."""
 SHOW_S = 0.02
 
 
@@ -46,11 +49,14 @@ class FakeCommand(Command):
         common = f"Id={name}\nLoadState=loaded\nControlGroup={name}\n"
         if name == ADDRESS:
             return f"{common}ActiveState={'active' if machine.has_address else 'inactive'}"
+        wanted = [ADDRESS] * machine.needs_address + [UNIT] * (
+            name == TARGET and machine.has_service
+        )
         return (
             "ExecStart={ path=/usr/bin/app ; argv[]=app ; ignore_errors=no ; pid=0 }\n"
             f"{common}LoadState={machine.load}\nActiveState={machine.state}\nResult={machine.result}\n"
             f"ActiveEnterTimestamp={machine.starts}\nUnitFileState={machine.file_state}\n"
-            f"Wants={ADDRESS if machine.needs_address else ''}"
+            f"Wants={' '.join(wanted)}\nPartOf={'' if name == machine.elected else TARGET}"
         )
 
 
@@ -93,12 +99,15 @@ class FakeHost(Host):
         if not seconds:
             return False
         running = self._commands = [each for each in self._commands if not each.has_ended()]
-        before = self.must_end
+        before = self.must_end, self.must_reload
 
         def is_woken():
-            return any(each.has_ended() for each in running) or self.must_end != before
+            has_signal = (self.must_end, self.must_reload) != before
+            return has_signal or any(each.has_ended() for each in running)
 
-        self._machine.process.sleep(seconds, is_woken)
+        sockets = self._machine.sockets
+        self._machine.process.sleep(seconds, lambda: sockets.has_signalled or is_woken())
+        sockets.has_signalled = False
         return is_woken()
 
     def feed(self, watchdog_s, *, now=False):
@@ -142,7 +151,7 @@ class FakeHost(Host):
         return FakeProbe(self._machine.check_status)
 
     def processes(self, group):
-        return [4711] if group != ADDRESS and self._machine.has_processes else []
+        return [4711] if group not in {ADDRESS, TARGET} and self._machine.has_processes else []
 
     def kill(self, unit, group):
         self._machine.end("signal")

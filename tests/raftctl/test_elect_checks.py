@@ -45,6 +45,26 @@ def test_settings_are_read(load):
 
 
 @pytest.mark.parametrize(
+    "text, units, ttl_s, reserve_s",
+    [
+        ("", [TEN], 2.4, 0.16),
+        ("fence = false\n[check]\ntcp = 80", ["lb.target", TEN, ELEVEN], 2.4, 0.16),
+        ('ttl = "1.5s"', [TEN], 1.5, 0.1),
+        ('ttl = "15s"', [TEN], 15, 1),
+        ("stop_time = 4", [TEN], 15, 5),
+        ("fence = true", [TEN], 30, 14),
+        ("[check]\ntcp = 80\nexclusive = true", [TEN], 15, 1),
+        ("", ["app.service", TEN], 15, 5),
+        ("ttl = 3", ["app.service", TEN], 3, 1),
+        ("", ["lb.target"], 15, 5),
+    ],
+)
+def test_only_a_set_of_addresses_gets_the_short_default(load, text, units, ttl_s, reserve_s):
+    margins = load(text).margins_for(units)
+    assert (margins.ttl_s, margins.term_s) == pytest.approx((ttl_s, reserve_s))
+
+
+@pytest.mark.parametrize(
     "text, units, expected",
     [
         ('tcp = "192.0.2.100:80"', [TEN], True),

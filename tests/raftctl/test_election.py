@@ -29,7 +29,7 @@ def world(make_world) -> World:
 
 
 def wish(world: World, node: str) -> None:
-    world.put(WISH, node)
+    world.put(f"{MOVES}{world.unit}", node)
 
 
 def gap(world: World) -> float:

@@ -23,9 +23,9 @@ HOLD = f"{HOLDS}{UNIT}"
 
 @pytest.fixture
 def three(make_world):
-    def three(margins=USUAL, check=None):
+    def three(margins=USUAL, check=None, **options):
         """node1 runs the unit with an address, and node2 and node3 wait."""
-        world = make_world(*NODES, election_s=0.4 if margins == FAST else 2.5)
+        world = make_world(*NODES, **{"election_s": 0.4 if margins == FAST else 2.5, **options})
         for machine in world.machines.values():
             machine.settings, machine.needs_address = Settings(margins, check), True
             if margins.fences:
@@ -200,12 +200,12 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
 
 
 def held(world):
-    return services.decode(Hold(), world.get(HOLD) or "")
+    return services.decode(Hold(), world.get(f"{HOLDS}{world.unit}") or "")
 
 
 def hold(world, node):
     lease = world.lease("grant", 60_000).id
-    world.put(HOLD, services.encode(Hold(node, ASKED, lease)), lease)
+    world.put(f"{HOLDS}{world.unit}", services.encode(Hold(node, ASKED, lease)), lease)
 
 
 def resume(world):
@@ -213,7 +213,9 @@ def resume(world):
     if found.step == ASKED:
         world.lease("revoke", found.lease)
     else:
-        world.put(HOLD, services.encode(found._replace(step=RESUMING)), found.lease)
+        world.put(
+            f"{HOLDS}{world.unit}", services.encode(found._replace(step=RESUMING)), found.lease
+        )
 
 
 @pytest.fixture

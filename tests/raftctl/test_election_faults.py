@@ -16,8 +16,10 @@ from raftd.workloads.keys import DRAINED, PREFERENCES, report_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Hold
 from raftd.workloads.status import Status
-from tests.raftctl.elections import UNIT, make_world
+from tests.raftctl.elections import make_world
+from tests.raftctl.elections_host import TARGET
 from tests.raftctl.test_election import NODES, wish
+from tests.raftctl.test_election_addresses import upgrade
 from tests.raftctl.test_election_care import FAST, SLOW, USUAL, held, hold, resume, three
 
 __all__ = ["make_world", "three"]
@@ -61,6 +63,80 @@ def test_two_hosts_never_run_the_unit_whatever_happens(three, seed):
         machine = world[chance.choice(NODES)]
         _disturb(chance, _usual_faults(world, machine, chance) + _stalls(machine, chance))
     _recovers(world)
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_two_hosts_never_have_an_address_with_the_short_default(three, seed):
+    """Odd seeds begin before the upgrade. The set gains and loses a service, and an agent freezes
+    while it has only the address."""
+    chance = random.Random(seed)
+    world = three(unit=TARGET, level=4 - seed % 2)
+
+    def change_set():
+        if machine.process.frozen_until < world.now and not machine.is_started:
+            machine.has_service ^= True
+        elif machine.process.frozen_until < world.now:
+            machine.has_service = True
+        machine.files.reloads += 1
+        world.run(1.5)
+
+    def freeze():
+        if not machine.has_service:
+            machine.process.frozen_until = world.now + chance.choice((1, 3, 20))
+            machine.watchdog_at = float("inf")
+
+    def restart():
+        world.nodes.restart(machine.name, chance.choice((0.5, 8)), is_planned=chance.random() < 0.7)
+
+    for _ in range(120):
+        world.run(chance.choice((0.02, 0.2, 1, 3, 14)) * chance.random())
+        machine = world[chance.choice([*NODES, *world.running()])]
+        faults = _usual_faults(world, machine, chance) + _stalls(machine, chance)
+        _disturb(chance, faults + [change_set, freeze, restart, machine.reload_elect] * 2)
+    world.run(20)
+    _recovers(world)
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_planned_work_and_hanging_disks_never_interrupt_an_address(three, seed):
+    """Odd seeds begin before the upgrade. Up to two nodes restart at a time."""
+    chance = random.Random(seed)
+    world = three(unit=TARGET, level=4 - seed % 2)
+    world.least = 1
+    if seed % 2:
+        upgrade(world)
+        world.least = 0
+        wish(world, "node2")
+        world.run(3)
+        world.least = 1
+    starts = [machine.starts for machine in world.machines.values()]
+
+    def restart():
+        for name in chance.sample(NODES, chance.choice((1, 2))):
+            world.nodes.restart(name, chance.uniform(0.3, 5))
+
+    def reload():
+        for machine in world.machines.values():
+            machine.exec_s = chance.choice((0.3, 5))
+            machine.reload_elect()
+
+    def freeze_disks():
+        world.nodes.freeze_disks(are_frozen=True)
+        world.run(chance.uniform(0, 2))
+        reload()
+        world.run(chance.uniform(1, 20))
+        world.nodes.freeze_disks(are_frozen=False)
+
+    def hang_systemd():
+        for machine in world.machines.values():
+            machine.hang(not machine.systemd_hangs)
+
+    for _ in range(12):
+        for work in chance.choice(([restart], [reload, restart], [freeze_disks], [hang_systemd])):
+            work()
+            world.run(chance.random())
+        world.run(chance.uniform(12, 16))
+    assert [machine.starts for machine in world.machines.values()] == starts
 
 
 @pytest.mark.parametrize("seed", seeds(3))
@@ -130,7 +206,9 @@ def _recovers(world):
     starts = sum(machine.starts for machine in world.machines.values())
     world.run(min(65, 2 * world["node1"].settings.margins.ttl_s))
     assert sum(machine.starts for machine in world.machines.values()) == starts
-    phases = [agents.decode(world.get(report_of(UNIT, each.lease))).phase for each in world.queue()]
+    phases = [
+        agents.decode(world.get(report_of(world.unit, each.lease))).phase for each in world.queue()
+    ]
     assert phases == [agents.RUNNING, agents.WAITING, agents.WAITING]
 
 
@@ -152,7 +230,7 @@ def _usual_faults(world, machine, chance, *, holds=True):
 
     def prefer():
         nodes = tuple(chance.sample(NODES, chance.randrange(3)))
-        world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes)))
+        world.put(f"{PREFERENCES}{world.unit}", preferences.encode(Preference(nodes)))
 
     drain = f"{DRAINED}{machine.name}"
     return [

@@ -70,9 +70,13 @@ def test_a_node_that_does_not_come_back_keeps_the_turn(cluster, raftctl):
 
 
 @pytest.mark.parametrize(
-    ("ttl_s", "runs_here", "code"), [(3, True, 6), (3, False, 0), (15, True, 0)]
+    ("ttl_s", "runs_here", "direct", "code"),
+    [(3, True, None, 6), (3, True, True, 0), (3, False, None, 0), (15, True, None, 0)],
 )
-def test_a_restart_does_not_cost_a_service_its_lock(raftctl, tmp_path, ttl_s, runs_here, code):
+def test_a_restart_does_not_cost_a_service_its_lock(
+    raftctl, daemon, tmp_path, ttl_s, runs_here, direct, code
+):
+    daemon.answers["List"] = {"leases": [{"id": 1, "direct": direct}]}
     (tmp_path / "run/raftd-elect").mkdir(parents=True)
     agent = Files("app.service")
     agent.register()
