@@ -6,7 +6,15 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from raftctl.elect.files import Files
-from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, check_loaded, elected_by, service_for
+from raftctl.elect.unit import (
+    ADDRESS,
+    AGENT,
+    TRIGGERS,
+    check_loaded,
+    elected_by,
+    ip_of,
+    service_for,
+)
 from raftctl.elect.unit_set import Graph, Member, discover, lock_names, side_triggers
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -115,6 +123,11 @@ def _not_electable(graph: Graph, name: str) -> str | None:
 
 
 def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
+    if shared == name and ip_of(other):
+        return (
+            f"{name} and {other} are the same address: elect only one of them, and run"
+            f" `systemctl disable --now {service_for(name)}` on all hosts"
+        )
     if shared == name:
         return (
             f"{name} already moves with {other}:"

@@ -13,8 +13,9 @@ from raftctl.elect.fitness import SHORT_S
 from raftctl.elect.queue import Place
 from raftctl.elect.states import FAILURES, Event, Interrupt, State
 from raftctl.elect.turns import MOVE
+from raftctl.elect.unit_set import is_ip_lock
 from raftd.errors import CallFailed
-from raftd.workloads.services import AGENT_STOPPED, KEEPER_STOPPED
+from raftd.workloads.services import AGENT_STOPPED, KEEPER_STOPPED, Candidate
 from raftd.workloads.status import Status
 
 RECORD_S = 5.0
@@ -89,16 +90,21 @@ class Service:
         return False
 
     def _claim_locks(self) -> bool:
-        """Returns whether this host has the locks of all other units in the set, too."""
+        """Return whether this host has the locks of all other units in the set, too.
+
+        The locks of bare IPs come last. Otherwise a blocked set would take them ahead of a running
+        set whose agent has not been upgraded yet, and would displace that set after the upgrade."""
         agent, further = self._agent, self._agent.runner.further_locks
         if further == self._claimed:
             return True
         self._claimed = None
         with suppress(CallFailed):
-            for unit, ahead in agent.queue.claim(self._place.lease, further).items():
-                if others := [each for each in ahead if each.lease != agent.holding.lease]:
-                    self._be_blocked(f"{Status.BLOCKED}{unit}, which {others[0].node} has")
-                    return False
+            for are_ips in (False, True):
+                locks = [each for each in further if is_ip_lock(each) == are_ips]
+                for lock, ahead in agent.queue.claim(self._place.lease, locks).items():
+                    if others := [each for each in ahead if each.lease != agent.holding.lease]:
+                        self._be_blocked(_blocked_by(lock, others[0]))
+                        return False
             self._claimed = further
         return further == self._claimed
 
@@ -311,3 +317,10 @@ class Service:
             agent.fitness.is_offered = True
             agent.say(self._standing or agent.standing)
             agent.queue.forget(wish)
+
+
+def _blocked_by(lock: str, holder: Candidate) -> str:
+    standing = f"{Status.BLOCKED}{lock}, which {holder.node} has"
+    if is_ip_lock(lock):
+        standing += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
+    return standing

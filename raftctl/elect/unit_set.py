@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit
+from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit, address_of
 
 ALIAS = "Alias="
 """Among the hints, this and a name is the key for the units that have that alias."""
@@ -227,16 +227,32 @@ def inside(outer: Member, members: Iterable[Member]) -> list[Member]:
 def comparable(graph: Graph, members: Sequence[Member]) -> list[str]:
     """What starts with the set, in names that are the same on all hosts with the same set-up."""
     names = [each.name for each in members if each.starts and each.role != "mount"]
-    return sorted({max(lock_names(name)) for name in names} | needed_mounts(graph, names))
+    return sorted({_short_name(name) for name in names} | needed_mounts(graph, names))
 
 
 def lock_names(name: str) -> set[str]:
-    """The locks for one unit. An address is the same with and without its interface in the name,
-    unless it is link-local."""
+    """Return the locks for one unit.
+
+    An address also has the lock of its bare IP, so that the prefix length and the interface in its
+    name make no difference. Only a link-local address belongs to its interface. Agents of raftd 0.3
+    and earlier do not know that lock, and are excluded by the lock of the short name."""
+    if not (address := address_of(name)):
+        return {name}
+    ip, *rest = address.split("-")
+    scope = rest[1:] if ip.startswith("fe80:") else []
+    return {name, _short_name(name), ADDRESS + "-".join([ip, *scope])}
+
+
+def is_ip_lock(lock: str) -> bool:
+    return lock.startswith(ADDRESS) and not lock.endswith(".service")
+
+
+def _short_name(name: str) -> str:
+    """Return the name of an address without its interface, unless the address is link-local."""
     if name.startswith(ADDRESS) and not name.startswith(f"{ADDRESS}fe80:"):
         words = name.removeprefix(ADDRESS).removesuffix(".service").split("-")
-        return {name, f"{ADDRESS}{'-'.join(words[:2])}.service"}
-    return {name}
+        return f"{ADDRESS}{'-'.join(words[:2])}.service"
+    return name
 
 
 def further_locks(members: Sequence[Member]) -> tuple[str, ...]:

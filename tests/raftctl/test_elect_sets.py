@@ -7,7 +7,15 @@ import pytest
 from raftctl.elect.admission import judge
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.unit import Unit, read
-from raftctl.elect.unit_set import Graph, Member, discover, further_locks, mount_users
+from raftctl.elect.unit_set import (
+    Graph,
+    Member,
+    comparable,
+    discover,
+    further_locks,
+    lock_names,
+    mount_users,
+)
 from raftctl.margins import Margins
 
 APP, BOOT = "app.service", "multi-user.target"
@@ -65,7 +73,30 @@ def test_what_belongs_to_a_set(facts, expected):
 
 def test_an_address_has_the_same_lock_with_and_without_its_interface():
     members = discover(graph(f"{APP} pulls {IP_ETH1}", f"{APP} pulls a.mount"), APP)
-    assert further_locks(members) == (IP_ETH1, IP)
+    assert further_locks(members) == ("raftd-address@192.0.2.10", IP_ETH1, IP)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "are_same"),
+    [
+        ("192.0.2.10-24", "192.0.2.10-25-eth1", True),
+        ("192.0.2.10-24", r"\x3192.0.2.10\x2f24", True),
+        ("192.0.2.10-24", "192.0.2.100-24", False),
+        ("2001:db8::10-64", "2001:db8::10-48", True),
+        ("fe80::1-64-eth0", "fe80::1-10-eth0", True),
+        ("fe80::1-64-eth0", "fe80::1-64-eth1", False),
+    ],
+)
+def test_two_names_of_one_address_share_a_lock_and_are_refused_on_one_host(one, other, are_same):
+    one, other = (f"raftd-address@{each}.service" for each in (one, other))
+    assert bool(lock_names(one) & lock_names(other)) == are_same
+    verdict = judge(graph(), one, {other: [Member(other, "elected")]})
+    assert ("are the same address" in str(verdict.refusal)) == are_same
+
+
+def test_a_set_is_compared_with_other_hosts_by_the_names_that_earlier_releases_report():
+    known = graph(f"{APP} pulls {IP_ETH1}")
+    assert comparable(known, discover(known, APP)) == [APP, IP]
 
 
 @pytest.mark.parametrize("other, strays", [("active", []), ("inactive", [IP_ETH1])])
