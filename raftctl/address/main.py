@@ -31,6 +31,9 @@ from raftctl.notify import notify
 
 _ERROR, _WARNING = 3, 4
 _NOTIFY_S = 0.01
+_WATCHDOG_S = 30
+"""systemd replaces a frozen process before the kernel removes the address that it should renew.
+The unit file does not set this, because a process of an earlier release may still be running."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -73,13 +76,14 @@ def _keep(name: str) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         due = keeper.turn(_now())
-        told, was_added = None, False
+        told = notified = None
         while True:
-            if keeper.is_added != was_added:
+            if (state := (keeper.is_added, _now() // (_WATCHDOG_S / 3))) != notified:
                 status = f"is on {link.name}\nREADY=1" if keeper.is_added else "is withdrawn"
+                watchdog = f"WATCHDOG_USEC={_WATCHDOG_S * 10**6}\nWATCHDOG=1"
                 with suppress(TimeoutError):  # a hung systemd must not delay the removal
-                    notify(f"STATUS={wanted.ip} {status}", _NOTIFY_S)
-                    was_added = keeper.is_added
+                    notify(f"STATUS={wanted.ip} {status}\n{watchdog}", _NOTIFY_S)
+                    notified = state
             if (rivals := sorted(keeper.rivals)) != told:
                 _tell_agent(str(wanted.ip), told := rivals)
             patience = max(0, due - _now())
