@@ -118,10 +118,12 @@ class Service:
             raise Interrupt(Event.YIELDED, standing)
 
     def _record_holder(self) -> None:
-        """This comes first, because the start may change the data."""
+        """This comes first, because the start may change the data. Addresses have no data, so
+        their clients need not wait for this write: `record_start` identifies their last holder."""
         agent, give_up_at = self._agent, self._host.now() + RECORD_S
         self._heeds_rank = False
-        while not agent.is_running and self._host.now() < give_up_at:
+        is_needed = not agent.is_running and not agent.tenure.margins.only_addresses
+        while is_needed and self._host.now() < give_up_at:
             with suppress(CallFailed):
                 agent.queue.record_holder(self._place)
                 break
