@@ -151,3 +151,24 @@ def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
     second.run("systemctl", "stop", agent)
     first.until(f"systemctl show {agent} -P StatusText | grep '^runs here'")
     assert has(first, ip)
+
+
+@pytest.mark.long
+def test_an_address_with_two_prefix_lengths_is_on_one_host(three_hosts: Hosts) -> None:
+    (unit, ip), first, second = IPV4, three_hosts["node1"], three_hosts["node2"]
+    first.run("systemctl", "start", f"raftd-elect@{unit}")
+    first.until(f"systemctl is-active {unit}")
+    second.run("systemctl", "start", f"raftd-elect@raftd-address@{ip}-25")
+    second.until("raftctl doctor | grep 'which node1 has with another prefix length'")
+    assert not has(second, ip)
+    first.run("systemctl", "stop", f"raftd-elect@{unit}")
+    second.until(f"systemctl is-active raftd-address@{ip}-25")
+
+
+@pytest.mark.long
+def test_a_frozen_process_is_replaced_before_the_kernel_removes_its_address(host: Machine) -> None:
+    unit, ip = IPV4
+    host.run("systemctl", "start", unit)
+    host.sh(f"kill -STOP $(systemctl show {unit} -P MainPID)")
+    host.until(f"test $(systemctl show {unit} -P NRestarts) = 1 && systemctl is-active {unit}")
+    assert has(host, ip)
