@@ -8,7 +8,7 @@ reading at `states`.
     on this host       runner (start, watch), stopper, stop_order, check, crashes, files (guard)
     containers         foreign (slices, spared stop commands), clients (docker, virsh and others)
     its system         host, systemctl, processes, turns and news (shared by its agents)
-    in the cluster     queue, lock, holds, returning; survey is for the other commands
+    in the cluster     queue, lock, lease_choice, holds, returning; survey is for the other commands
     between the two    tenure (until when the set may run, and the fence), tenure_states
     what others learn  fitness, recovering and obstacles (in the queue), reporting
 

@@ -210,6 +210,8 @@ class Agent:
             self.service_check.reset()
         kill_at, stuck_at = self.host.now() + seconds, math.inf
         self._stopper.prepare_stop()
+        if self.tenure.must_kill:  # starting systemctl may take longer than the lease has left
+            self._stopper.kill()
 
         def wait() -> None:
             if self.tenure.has_lock and not self.tenure.must_stop:  # or no quorum may answer

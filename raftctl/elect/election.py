@@ -192,8 +192,9 @@ class Election:
                 self._host.tell(f"stops {self._name} here, because {self._who_runs()}")
                 tenure.doubt()
                 return Event.INTRUDED
-            if tenure.needs_new_lease():
-                raise Interrupt(Event.LOST, f"queues again with a TTL of {tenure.wanted.ttl_s:g} s")
+            if not tenure.may_be_running and tenure.choice.can_improve(tenure.margins):
+                ttl_s = tenure.choice.wanted.ttl_s
+                raise Interrupt(Event.LOST, f"queues again, with a TTL of {ttl_s:g} s")
             if place.waiting != before:
                 before = place.waiting
                 self._host.tell(self._who_runs())

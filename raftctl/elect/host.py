@@ -19,7 +19,7 @@ from raftd.client.leases import boot_time
 WATCHDOG_S = 8.0
 """WatchdogSec= of raftd-elect@.service."""
 _STOP = {signal.SIGTERM, signal.SIGINT}
-_SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP}
+_SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP, signal.SIGURG}
 _FENCED_NICENESS = -15
 _MOST_BYTES = 1 << 24
 _SCRIPT_BYTES = 1 << 16
@@ -144,13 +144,15 @@ class Host:
             os.setpriority(os.PRIO_PROCESS, 0, _FENCED_NICENESS)
 
     def pause(self, seconds: float) -> bool:
-        """Sleep, but only until a child exits or a signal arrives. Return True in that case."""
+        """Sleep, but only until a child exits or a signal arrives. Return True in that case.
+
+        A reply of the node also ends the sleep, but returns False: see `SignallingNetwork`."""
         self.turns.expire(self.now())
         received = signal.sigtimedwait(_SIGNALS, max(0.0, seconds))
         if received is not None:
             self.must_end |= received.si_signo in _STOP
             self.must_reload |= received.si_signo == signal.SIGHUP
-        return received is not None
+        return received is not None and received.si_signo != signal.SIGURG
 
     def feed(self, watchdog_s: float, *, now: bool = False) -> None:
         """systemd replaces this process if it does not call this again in time."""

@@ -41,5 +41,8 @@ class Lock(AsyncLock):
         if self._lost is None and until > self._held.until:
             self._held = replace(self._held, until=until)
 
+    def inherit(self, token: int) -> None:
+        self._token = token
+
     def set_reserve(self, seconds: float) -> None:
         self._reserve = seconds

@@ -23,6 +23,8 @@ from raftctl.text import clean
 
 _FITNESS = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
+_TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
+"""This variable carries `Tenure.token` over."""
 
 
 def main() -> int:
@@ -57,12 +59,14 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     queue = Queue(name, node, socket, SignallingNetwork())
     agent = Agent(chosen, queue, Host(), Files(name))
     agent.fitness = fitness.decode(os.environ.pop(_FITNESS, ""))
+    agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
     if only_stops:
         Election(agent).finish()
     else:
         Election(agent).run(problem)
     if agent.state is State.REPLACED:
         os.environ[_FITNESS] = fitness.encode(agent.fitness)
+        os.environ[_TOKEN] = str(agent.tenure.token)
         _execute_again(agent.host)
     queue.close()
 

@@ -72,6 +72,15 @@ class Place:
     def is_direct(self) -> bool:
         return self._lock.is_direct
 
+    @property
+    def token(self) -> int:
+        """The lock's fencing token, or 0 if this host does not have the lock."""
+        return self._lock.token
+
+    def inherit(self, token: int) -> None:
+        """Assume that the lock still has this token, until the node reports another place."""
+        self._lock.inherit(token)
+
     def rely_on(self, until: float) -> None:
         """Use a deadline that the cluster has promised for this lease on another connection."""
         self._lock.rely_on(until)
@@ -116,11 +125,14 @@ class Queue:
         is_usual = margins._replace(only_addresses=False) == Margins()
         return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
 
-    def join_direct(self, state: str, ttl_s: float) -> Place | None:
-        """Like `join`, but return None if sessions are not direct yet. Set the reserve next."""
-        with suppress(Invalid):
-            return self._join(state, None, ttl_s, ttl_s * _DIRECT_RESERVE)
-        return None
+    def join_direct(self, state: str, margins: Margins) -> Place | None:
+        """Like `join` with a new lease, but return None if sessions are not direct yet."""
+        try:
+            place = self._join(state, None, margins.ttl_s, margins.ttl_s * _DIRECT_RESERVE)
+        except Invalid:
+            return None
+        place.set_reserve(margins.term_s)
+        return place
 
     def has_direct_leases(self) -> bool:
         """Return whether new sessions are direct. If they are not, this call writes nothing."""

@@ -117,7 +117,7 @@ class Reporting:
                 f"its set has grown, and does not run whole until `systemctl start {join(names)}`"
             )
         margins = self._tenure.margins
-        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.wanted.ttl_s:
+        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
             return (
                 f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
                 f" until it moves: `raftctl units move {quote(self._queue.unit)} NODE`"

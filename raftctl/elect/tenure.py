@@ -16,16 +16,14 @@ from typing import NamedTuple
 
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.host import WATCHDOG_S, Host
+from raftctl.elect.lease_choice import LeaseChoice
 from raftctl.elect.queue import TIMEOUT_S, Place, Queue
 from raftctl.elect.settings import Settings
 from raftctl.elect.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
-from raftd.client.leases import SESSION_TTL_S
 from raftd.errors import CallFailed, LeaseLost
 
 STEP_S = 0.25
 """The longest pause of a holder."""
-LEVEL_S = 5.0
-"""How often a standby that waits for the short default TTL asks whether it is available."""
 
 
 class Loss(NamedTuple):
@@ -42,7 +40,7 @@ class Tenure:
     Only `_apply` changes `position`. The other attributes are the data of its states."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
-        self._settings = settings
+        self.choice = LeaseChoice(settings, queue, host)
         self._queue = queue
         self._host = host
         self._files = files
@@ -56,9 +54,11 @@ class Tenure:
         """Infinite in STOPPED."""
         self.hold = files.hold()
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
+        self.token = 0
+        """The lock's token, which a reloading holder passes to its successor. The node needs a
+        write to confirm a resumed lock, and the successor must not depend on that."""
         self._is_ready = False
         """systemd has been told that the agent has started."""
-        self._level_at = 0.0
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
         self.follow_set([each.name for each in files.members()])
@@ -86,34 +86,16 @@ class Tenure:
     # ---- the lease
 
     def follow_set(self, units: Collection[str]) -> None:
-        """Choose the times for these units. A set that gains a service keeps its lease, but gets
-        the earlier stop that a service needs."""
-        self.wanted = wanted = self._settings.margins_for(units)
-        """The times for a new lease."""
-        self._fallback = self._settings.margins._replace(only_addresses=wanted.only_addresses)
-        """The times for a new lease that cannot be direct."""
-        self.margins = self.margins._replace(only_addresses=wanted.only_addresses)
+        """A set that gains a service keeps its lease, but gets the earlier stop of a service."""
+        self.choice.follow_set(units)
+        self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
         if self.place is not None:
             self.place.set_reserve(self.margins.term_s)
-        if min(wanted.ttl_s, self.margins.ttl_s) < SESSION_TTL_S:
-            self._host.hurry()
-
-    def needs_new_lease(self) -> bool:
-        """Return whether a standby should queue again, because its times are outdated."""
-        if self.margins == self.wanted or self.may_be_running:
-            return False
-        if self.margins != self._fallback:
-            return True
-        if self._host.now() >= self._level_at:
-            self._level_at = self._host.now() + LEVEL_S
-            with suppress(CallFailed):
-                return self._queue.has_direct_leases()
-        return False
 
     def join(self, state: str) -> Place:
         """Get a place in the queue, unless there is one. Raises CallFailed."""
         if self.position.claim is Claim.INHERITED:
-            if self.may_be_running or self.margins in {self.wanted, self._fallback}:
+            if self.may_be_running or self.choice.accepts(self.margins):
                 self._resume(state)
             else:
                 self._apply(Change.RELEASED)
@@ -123,7 +105,10 @@ class Tenure:
             self.lease = 0
             self._apply(Change.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
-            self._take_lease(state)
+            self.place, self.margins = self.choice.join(state)
+            self.lease = self.place.lease
+            self._apply(Change.JOINED)
+            self._save()
         assert self.place is not None
         return self.place
 
@@ -137,38 +122,24 @@ class Tenure:
             raise
         if self.position.is_guard_open and not self.hold:
             self.place.rely_on(self.until)  # it may include the grace period of a reload
+            self.place.inherit(self.token)
         self._apply(Change.JOINED)
-
-    def _take_lease(self, state: str) -> None:
-        place, margins = None, self.wanted
-        if margins != self._fallback:
-            place = self._queue.join_direct(state, margins.ttl_s)
-        if place is None:
-            margins, self._level_at = self._fallback, self._host.now() + LEVEL_S
-            place = self._queue.join(state, None, margins)
-        place.set_reserve(margins.term_s)
-        self.place, self.lease, self.margins = place, place.lease, margins
-        self._apply(Change.JOINED)
-        self._save()
 
     def renew(self) -> Loss | None:
         """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
         if self.place is None:
             return None
         try:
-            self._follow_lease(self.place)
+            until = self.place.check()
+            if not self.has_lock and self.place.acquire(0):
+                self._apply(Change.GRANTED)
         except LeaseLost as lost:
             was_broken = self.place.until <= self._host.now() < self.until
             if self.may_be_running:  # if the lock was taken away, another host may get it soon
                 self.doubt()
             return Loss(lost.reason, was_broken)
-        return None
-
-    def _follow_lease(self, place: Place) -> None:
-        until = place.check()
-        if not self.has_lock and place.acquire(0):
-            self._apply(Change.GRANTED)
         self._publish(until)
+        return None
 
     def _publish(self, until: float) -> None:
         if self.has_lock and self.may_be_running:
@@ -196,6 +167,8 @@ class Tenure:
                 return False
         if self.renew() is not None or not self.is_fresh:
             return False
+        if self.position.claim is not Claim.INHERITED:
+            self.token = 0 if self.place is None else self.place.token
         self._host.feed(self._watchdog_s, now=True)
         return True
 

@@ -162,7 +162,7 @@ class AsyncSession:
         if self._is_cut:
             await self._listen(0)
         end = time.monotonic() + self._look_s
-        while self._is_behind and (left := end - time.monotonic()) > 0:
+        while self._is_behind and self._lost is None and (left := end - time.monotonic()) > 0:
             await self._listen(left)
         is_short = self._held.until - boot_time() <= self._reserve
         if is_short and self.remaining <= self._reserve and self._lost is None:

@@ -205,10 +205,11 @@ def test_a_session_is_resumed_when_the_daemon_was_restarted(
 def test_a_resumed_session_relies_on_the_grace_period_of_the_earlier_daemon(
     client: Client, daemon: FakeDaemon, clock: Clock
 ) -> None:
-    streams = iter([Stream([held(1025)], ends=True), Stream([held(1016, ttl=14)])])
+    resumed = Stream([held(1016)], ends=True)
+    streams = iter([Stream([held(1025)], ends=True), resumed, Stream([])])
     daemon.answers["Session"] = lambda _: next(streams)
     with client.session() as session:
-        while session.ttl == 15:
+        while len(asked(daemon, "Session")) < 3:
             session.wait(0.01)
         clock.now = 1020
         session.check()

@@ -307,9 +307,9 @@ class Machine:
             self.sockets.close()
             self.process.sleep(self.exec_s)
             assert self.world.now <= self.watchdog_at or self.delay is not float, "watchdog"
-            carried = fitness.encode(self.agent.fitness)
+            carried, token = fitness.encode(self.agent.fitness), self.agent.tenure.token
             election = self._election(must_end=self.host.must_end)
-            self.agent.fitness = fitness.decode(carried)
+            self.agent.fitness, self.agent.tenure.token = fitness.decode(carried), token
             election.run()
 
     def reload_elect(self) -> None:
