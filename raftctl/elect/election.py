@@ -17,6 +17,7 @@ from raftctl.elect.service import Service
 from raftctl.elect.settings import path_of
 from raftctl.elect.states import URGENT, Event, Interrupt, State, after
 from raftctl.elect.tenure import STEP_S
+from raftctl.elect.tenure_states import Claim
 from raftctl.elect.turns import MOVE, RELOAD
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -102,7 +103,7 @@ class Election:
             self._resume()
         else:
             tenure.stopped()
-        verdict = agent.find_set(agent.wait)
+        verdict = agent.find_set(self._resume_and_wait)
         is_running = bool(agent.runner.left())
         if not is_running and not tenure.hold:
             tenure.stopped()
@@ -133,6 +134,12 @@ class Election:
         if self._tenure.lease:
             with suppress(CallFailed):
                 self._tenure.join(self._agent.standing)
+
+    def _resume_and_wait(self) -> None:
+        """The node may have been restarting, and systemd may take longer than the lease lasts."""
+        if self._tenure.may_be_running and self._tenure.position.claim is Claim.INHERITED:
+            self._resume()
+        self._agent.wait()
 
     # ---- JOINING
 

@@ -267,6 +267,11 @@ class Files(FenceFiles):
             return os.readlink(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}")
         return ""
 
+    def runs_earlier_release(self) -> bool:
+        """Return whether a unit of the set has been running since before this version."""
+        installed_ns = os.stat(__file__).st_ctime_ns
+        return any(0 < self._start_ns(each.name) < installed_ns for each in self.members())
+
     def _start_ns(self, unit: str) -> int:
         with suppress(OSError):
             return os.lstat(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}").st_mtime_ns

@@ -33,9 +33,9 @@ class LeaseChoice:
         self.wanted = self._settings.margins_for(units)
         self._fallback = self.wanted._replace(ttl_s=self._settings.margins.ttl_s)
 
-    def join(self, state: str) -> tuple[Place, Margins]:
+    def join(self, state: str, *, falls_back: bool) -> tuple[Place, Margins]:
         """Queue with a new lease, and return its place and its times. Raises CallFailed."""
-        if self.wanted != self._fallback:
+        if self.wanted != self._fallback and not falls_back:
             if (place := self._queue.join_direct(state, self.wanted)) is not None:
                 return place, self.wanted
             self._level_at = self._host.now() + LEVEL_S

@@ -253,8 +253,9 @@ class Queue:
             for unit in units:
                 found = self.candidates(unit)
                 leases = [each.lease for each in found]
-                if lease in leases:
-                    ahead[unit] = found[: leases.index(lease)]
+                if lease not in leases:
+                    break
+                ahead[unit] = found[: leases.index(lease)]
             if len(ahead) == len(units):
                 return ahead
             state = f"{Status.PART}{self.unit}"

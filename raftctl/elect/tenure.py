@@ -105,7 +105,9 @@ class Tenure:
             self.lease = 0
             self._apply(Change.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
-            self.place, self.margins = self.choice.join(state)
+            # A held address can outlive its lease, and an old process does not enforce a deadline.
+            falls_back = bool(self.hold) and self._files.runs_earlier_release()
+            self.place, self.margins = self.choice.join(state, falls_back=falls_back)
             self.lease = self.place.lease
             self._apply(Change.JOINED)
             self._save()

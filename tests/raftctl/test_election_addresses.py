@@ -11,7 +11,7 @@ from raftd.workloads.keys import report_of
 from tests.raftctl.elections import make_world
 from tests.raftctl.elections_host import TARGET
 from tests.raftctl.test_election import NODES, wish
-from tests.raftctl.test_election_care import three
+from tests.raftctl.test_election_care import hold, resume, three
 
 __all__ = ["make_world", "three"]
 
@@ -154,6 +154,21 @@ def test_the_default_waits_for_the_feature_level_and_then_for_a_move(three, elec
     wish(world, "node2")
     world.run(3)
     assert (ttls(world), world.running()) == (SHORT, ["node2"])
+
+
+@pytest.mark.parametrize(("is_old", "ttl_s"), [(True, 15), (False, ADDRESS_TTL_S)])
+def test_a_held_address_of_an_earlier_release_gets_no_short_lease(world, is_old, ttl_s):
+    holder = world["node1"]
+    holder.files.runs_earlier_release = lambda: is_old
+    hold(world, "node1")
+    world.run(3)
+    holder.stop_elect()
+    world.run(1)
+    holder.elect()
+    world.run(3)
+    resume(world)
+    world.run(5)
+    assert (ttls(world)["node1"], holder.starts) == (ttl_s, 1)
 
 
 def test_a_set_that_gains_a_service_is_reported_and_stops_early_enough(world):
