@@ -49,7 +49,7 @@ def test_restarts_reloads_and_upgrades_interrupt_no_address(three_hosts):
         on(nodes, "systemctl restart raftd@{node}")
     on(three_hosts, f"systemctl reload {AGENTS}")
     wait_for_reloads(1)
-    on(three_hosts, "dpkg -i /mnt/raftd.deb")
+    on(three_hosts, "dpkg -i /shared/next.deb")
     on(three_hosts, AFTER_UPDATE)
     wait_for_reloads(2)
     wait_for_agents(30)
