@@ -13,6 +13,7 @@ from raftctl.elect.agent import Agent
 from raftctl.elect.election import Election
 from raftctl.elect.files import Files
 from raftctl.elect.host import Host
+from raftctl.elect.lock import SignallingNetwork
 from raftctl.elect.queue import Queue
 from raftctl.elect.states import State
 from raftctl.elect.unit import elected_name
@@ -22,6 +23,8 @@ from raftctl.text import clean
 
 _FITNESS = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
+_TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
+"""This variable carries `Tenure.token` over."""
 
 
 def main() -> int:
@@ -45,21 +48,25 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     """Return when the agent has stopped. Raises Failure if it refuses its set or its settings."""
     # If the file is invalid, a holder continues with the times and the fence of its lease.
     memory, problem = Files(name).recall(), None
-    chosen = settings.Settings() if memory is None else settings.Settings(memory.margins)
+    chosen = settings.Settings()
+    if memory is not None:
+        chosen = settings.Settings(memory.margins, pins_ttl=True)
     try:
         chosen = settings.load(name)
         _check_nodes(node, socket)
     except Failure as failure:  # the set may run here, and must be looked after first
         problem = failure
-    queue = Queue(name, node, socket)
+    queue = Queue(name, node, socket, SignallingNetwork())
     agent = Agent(chosen, queue, Host(), Files(name))
     agent.fitness = fitness.decode(os.environ.pop(_FITNESS, ""))
+    agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
     if only_stops:
         Election(agent).finish()
     else:
         Election(agent).run(problem)
     if agent.state is State.REPLACED:
         os.environ[_FITNESS] = fitness.encode(agent.fitness)
+        os.environ[_TOKEN] = str(agent.tenure.token)
         _execute_again(agent.host)
     queue.close()
 

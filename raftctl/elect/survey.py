@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftctl.elect.unit import elected_name, ip_of
 from raftctl.exit_codes import ExitCode
@@ -73,6 +73,12 @@ def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]
         for unit, candidates in found.items()
         if not services.is_only_part(candidates)
     }
+
+
+def leases(session: Session) -> dict[int, dict[str, Any]]:
+    """Return all leases by their ids, as this host's node knows them. Raises Failure."""
+    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
+    return {each["id"]: each for each in session.call(f"{LEASES}.List", parameters)["leases"]}
 
 
 def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:

@@ -125,3 +125,50 @@ def test_the_address_of_a_member_is_not_elected(three_hosts: Hosts) -> None:
     shown = node1.properties(agent, "ExecMainStatus", "ActiveState")
     assert shown == {"ExecMainStatus": "6", "ActiveState": "failed"}
     assert not has(node1, "192.0.2.3")
+
+
+def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
+    three_hosts: Hosts,
+) -> None:
+    (unit, ip), first, second = IPV4, three_hosts["node1"], three_hosts["node2"]
+    agent = f"raftd-elect@{unit}"
+    # systemd must not replace the frozen agent, because the next one would remove the address.
+    first.sh(f"mkdir /run/systemd/system/{agent}.service.d")
+    first.write(f"/run/systemd/system/{agent}.service.d/a.conf", "[Service]\nRestart=no\n")
+    for machine in (first, second):
+        machine.run("systemctl", "enable", "--now", agent)
+        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^runs here|^node1 runs'")
+    first.sh(f"kill -STOP $(systemctl show {agent} -P MainPID)")
+    three_hosts.cut("node1")
+    second.until(f"systemctl is-active {unit}")
+    assert not has(first, ip)
+    assert f"{ip} is withdrawn" in first.journal("-u", unit)
+
+    three_hosts.heal("node1")
+    first.until(f"systemctl is-failed {agent}")
+    first.run("systemctl", "start", agent)
+    first.until(f"systemctl show {agent} -P StatusText | grep '^node2 runs'")
+    second.run("systemctl", "stop", agent)
+    first.until(f"systemctl show {agent} -P StatusText | grep '^runs here'")
+    assert has(first, ip)
+
+
+@pytest.mark.long
+def test_an_address_with_two_prefix_lengths_is_on_one_host(three_hosts: Hosts) -> None:
+    (unit, ip), first, second = IPV4, three_hosts["node1"], three_hosts["node2"]
+    first.run("systemctl", "start", f"raftd-elect@{unit}")
+    first.until(f"systemctl is-active {unit}")
+    second.run("systemctl", "start", f"raftd-elect@raftd-address@{ip}-25")
+    second.until("raftctl doctor | grep 'which node1 has with another prefix length'")
+    assert not has(second, ip)
+    first.run("systemctl", "stop", f"raftd-elect@{unit}")
+    second.until(f"systemctl is-active raftd-address@{ip}-25")
+
+
+@pytest.mark.long
+def test_a_frozen_process_is_replaced_before_the_kernel_removes_its_address(host: Machine) -> None:
+    unit, ip = IPV4
+    host.run("systemctl", "start", unit)
+    host.sh(f"kill -STOP $(systemctl show {unit} -P MainPID)")
+    host.until(f"test $(systemctl show {unit} -P NRestarts) = 1 && systemctl is-active {unit}")
+    assert has(host, ip)
