@@ -33,7 +33,8 @@ help:
 	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
 	@echo 'make bench   raftd and etcd in turns, with ratios; QUICK=1 for a minute, ONLY=put-100,get-100'
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
-	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root); ONLY=, MINUTES='
+	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
+	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie'
 	@echo 'make deb     the Debian packages, in dist/'
 	@echo 'make release   packages, wheel, source archive and checksums, in dist/release; with'
 	@echo '             KEY=FINGERPRINT also a signed apt repository; REPOSITORY=DIR extends one'
@@ -168,7 +169,9 @@ test-fence: deb $(VENV)/dev.stamp
 
 bench-failover: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.failover \
-		$(ONLY) $(call option,MINUTES,minutes)
+		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
+		$(call option,MINUTES,minutes) $(call option,TTL,ttl) $(call option,SEED,seed) \
+		$(call option,SUITE,system)
 
 test-system-all: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/package

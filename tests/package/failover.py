@@ -1,180 +1,282 @@
-"""Measures how long a client of nginx gets no answer, with raftd and with keepalived.
+"""Measures failover of floating addresses on three booted hosts, with raftd and with keepalived.
 
-    RAFTD_PACKAGE=dist/raftd_….deb python -m tests.package.failover [SETUP ...]
+    RAFTD_PACKAGE=dist/raftd_….deb python -m tests.package.failover [ROW ...]
 
-    keepalived   with its defaults; nginx runs on all hosts
-    address      raftd with the settings for a LAN moves the address; nginx runs on all hosts
-    service      the same, but nginx moves together with the address
-    defaults     like address, without any settings
+    power-cut      the time without a response after a power cut of the holder
+    partition      the same after a partition that isolates the holder
+    restarts       restarts, a package upgrade, a reload and needrestart, with ten addresses
+    frozen-disks   all three data file systems are frozen
+    link-cut       only the link between the holder and the leader is cut
+    frozen-agent   the holder's agent freezes as its host is isolated, also under load
+    tolerance      the longest blackout or pause that moves no address
+    idle           the CPU use of the idle hosts, compared with the previous release
+    load           CPU and disk load with network blackouts
 
-The status is 1 if two hosts had raftd's address at once, or if it moved without a fault.
+It prints each result when it is known, and a table at the end. docs/performance.md describes the
+method. The exit status is 1 if a row could not be measured, if two hosts had one of raftd's
+addresses, or if a fault that must move nothing has interrupted an address or service of raftd.
 """
 
 import argparse
-import itertools
 import os
 import random
+import shutil
 import statistics
 import sys
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
-from tests.package import debian
-from tests.package.hosts import Hosts
+from tests.package import debian, earlier, faults
+from tests.package import failover_scenarios as scenarios
+from tests.package.failover_lab import KEEPALIVED, RAFTD, SHORT_TTL, Lab
 from tests.package.long_run import say
-from tests.package.probe import ADDRESS, Probe
+from tests.package.machine import Failed
+from tests.upgrade import history
 
-SETUPS = ("keepalived", "address", "service", "defaults")
-OUTAGE_S = 12
-UNIT = f"raftd-address@{ADDRESS}-24"
-LAN_NODE = "election_timeout_ms = [200, 400]\nheartbeat_interval_ms = 50\n"
-LAN_UNIT = 'ttl = "2s"\nstop_time = "0s"\n'
-BOUND = f"[Unit]\nBindsTo={UNIT}.service\nAfter={UNIT}.service\n"
-KEEPALIVED = f"""
-vrrp_instance web {{
-    state BACKUP
-    nopreempt
-    interface host0
-    virtual_router_id 10
-    priority %d
-    virtual_ipaddress {{
-        {ADDRESS}/32
-    }}
-}}
-"""
+JOURNALS = Path("build/failover")
+BLACKOUT_S = 1.3
+IDLE_S = 30
+TOLERANCE_FAULTS = {
+    "blackout of the holder": scenarios.blackout,
+    "pause of raftd": scenarios.pause_of_raftd,
+    "pause of the agent, or of keepalived": scenarios.pause_of_agent,
+    "pause of the whole host": scenarios.pause_of_host,
+}
 
 
-def main():
+class Bench:
+    """Has a method for each row. Each row boots its own hosts."""
+
+    def __init__(self, options, installed, shared):
+        self.table = {}
+        """The text of each cell, by the title of its row and the name of its contender."""
+        self.failures = []
+        self._options = options
+        self._installed = installed
+        self._shared = shared
+        self._chance = random.Random(options.seed)
+        self._raftd = RAFTD._replace(settings=f'ttl = "{options.ttl}"\n' if options.ttl else "")
+        self._row = ""
+
+    def run(self, row):
+        self._row, start = row, time.monotonic()
+        try:
+            getattr(self, row.replace("-", "_"))()
+        except Failed as error:
+            self._fail(f"not measured: {error}")
+        say(f"{row} took {time.monotonic() - start:.0f} s, load {os.getloadavg()[0]:.1f}")
+
+    def power_cut(self):
+        self._takeovers("power cut", scenarios.power_cut)
+
+    def partition(self):
+        self._takeovers("partition", scenarios.partition)
+
+    def restarts(self):
+        with self._lab(self._raftd.with_addresses(10), KEEPALIVED.with_addresses(10)) as lab:
+            for title, reports in scenarios.maintenance(lab):
+                self._undisturbed(title, [reports])
+
+    def frozen_disks(self):
+        self._with_service("all disks frozen", scenarios.frozen_disks)
+
+    def link_cut(self):
+        self._with_service("link from holder to leader cut", scenarios.link_cut)
+
+    def frozen_agent(self):
+        def measure(title):
+            runs = []
+            for number in range(max(2, self._options.rounds // 2)):
+                node = scenarios.prepare(lab, self._chance, leads=self._chance.random() < 0.5)
+                pause = (faults.stopped, faults.frozen)[number % 2]
+                runs.append(scenarios.partition(lab, node, pause))
+                self._progress(f"{title} ({pause.__name__})", runs[-1])
+            for contender in lab.contenders:
+                self._cell(title, contender, _overlaps([each[contender] for each in runs]))
+
+        with self._lab(self._raftd, SHORT_TTL, KEEPALIVED, disks=True) as lab:
+            measure("frozen agent and partition")
+            with faults.load(lab.hosts):
+                measure("frozen agent and partition, under load")
+
+    def tolerance(self):
+        # No contender can outlast these durations: its standby would have taken over.
+        limits_s = {self._raftd: 2.3, SHORT_TTL: 1.5, KEEPALIVED: 3.2}
+        passes = max(2, self._options.rounds * 3 // 5)
+        with self._lab(*limits_s) as lab:
+            lab.stop(*limits_s)
+            lab.wait_out_grace()
+            for contender, limit_s in limits_s.items():
+                lab.start(contender)
+                for title, fault in TOLERANCE_FAULTS.items():
+                    if contender.is_raftd or fault is not scenarios.pause_of_raftd:
+                        found_s = scenarios.tolerance(lab, self._chance, fault, limit_s, passes)
+                        bound = "at least " if found_s > limit_s - scenarios.STEP_S / 2 else ""
+                        self._cell(
+                            f"longest harmless {title}", contender, f"{bound}{found_s:.1f} s"
+                        )
+                lab.stop(contender)
+
+    def idle(self):
+        if reason := history.why_missing(history.PREVIOUS):
+            raise Failed(reason)
+        package = earlier.package_of(history.PREVIOUS)
+        with (
+            debian.installed(_system(self._options), package) as previous,
+            self._lab(RAFTD, installed=previous) as lab,
+        ):
+            before = scenarios.idle_cpu(lab, IDLE_S)
+        title = "idle CPU of three hosts"
+        with self._lab(self._raftd, KEEPALIVED) as lab:
+            lab.stop(KEEPALIVED)
+            now = scenarios.idle_cpu(lab, IDLE_S)
+            ratio = f"{now / before:.2f} times the {before:.1%} of {package.name.split('_')[1]}"
+            self._cell(title, RAFTD, f"{now:.1%} of a core, {ratio}")
+            lab.stop(self._raftd)
+            lab.on_all("systemctl stop 'raftd@*.service'")
+            lab.start(KEEPALIVED)
+            self._cell(title, KEEPALIVED, f"{scenarios.idle_cpu(lab, IDLE_S / 3):.1%} of a core")
+
+    def load(self):
+        minutes, runs = self._options.minutes, []
+        with self._lab(self._raftd, KEEPALIVED, disks=True) as lab:
+            lab.gather()
+            lab.wait_out_grace()
+            with faults.load(lab.hosts):
+                for what, reports in scenarios.blackouts(
+                    lab, self._chance, minutes * 60, BLACKOUT_S
+                ):
+                    runs.append(reports)
+                    if len(runs) % 10 == 0 or any(each.is_disturbed for each in reports.values()):
+                        self._progress(f"blackout {len(runs)}, {what}", reports)
+            self._undisturbed(f"{minutes:g} minutes of load with {len(runs)} blackouts", runs)
+
+    @contextmanager
+    def _lab(self, *contenders, disks=False, installed=None):
+        """Boot hosts, and save their journals if the row fails."""
+        tree, failures = installed or self._installed, len(self.failures)
+        with Lab.boot(tree, self._shared, self._shared, contenders, disks=disks) as lab:
+            is_finished = False
+            try:
+                yield lab
+                is_finished = True
+            finally:
+                if not is_finished or len(self.failures) > failures:
+                    JOURNALS.mkdir(parents=True, exist_ok=True)
+                    for node, host in lab.hosts.items():
+                        (JOURNALS / f"{self._row}-{node}.log").write_text(host.whole_journal())
+                    say(f"the journals are in {JOURNALS}")
+
+    def _takeovers(self, name, fault):
+        with self._lab(self._raftd, SHORT_TTL, KEEPALIVED) as lab:
+            for title, leads in ((f"{name} of the holder", False), (f"{name} of the leader", True)):
+                runs = []
+                for _ in range(self._options.rounds):
+                    runs.append(fault(lab, scenarios.prepare(lab, self._chance, leads=leads)))
+                    self._progress(title, runs[-1])
+                for contender in lab.contenders:
+                    reports = [each[contender] for each in runs]
+                    self._cell(title, contender, f"{_times(reports)}; {_overlaps(reports)}")
+
+    def _with_service(self, name, fault):
+        title = f"{name} for {self._options.seconds:g} s"
+        with self._lab(self._raftd, KEEPALIVED, disks=True) as lab:
+            lab.start_service()
+            reports, kept_running = fault(lab, self._options.seconds)
+            self._undisturbed(title, [reports])
+            self._cell(f"{title}: a service", RAFTD, "keeps running" if kept_running else "stops")
+            if not kept_running:
+                self._fail(f"{title}: the service has stopped")
+
+    def _undisturbed(self, title, runs):
+        for contender in runs[0]:
+            reports = [each[contender] for each in runs]
+            self._cell(title, contender, _disturbances(reports))
+            if contender.is_raftd and any(each.is_disturbed for each in reports):
+                self._fail(f"{title}: an address was interrupted")
+
+    def _progress(self, title, reports):
+        parts = [
+            f"{contender.name}: {each.gap_s:.2f} s"
+            + (f", on two hosts for {each.double_s:.2f} s" if each.doubles else "")
+            for contender, each in reports.items()
+        ]
+        say(f"  {title}: {'; '.join(parts)}; load {os.getloadavg()[0]:.1f}")
+        if any(each.doubles for contender, each in reports.items() if contender.is_raftd):
+            self._fail(f"{title}: two hosts had the address")
+
+    def _cell(self, title, contender, text):
+        self.table.setdefault(title, {})[contender.name] = text
+        say(f"{title}, {contender.name}: {text}")
+
+    def _fail(self, text):
+        self.failures.append(f"{self._row}: {text.splitlines()[0]}")
+        say(f"FAILED: {text}")
+
+
+def _times(reports):
+    gaps = [each.gap_s for each in reports]
+    return f"{statistics.median(gaps):.2f} s ({min(gaps):.2f} to {max(gaps):.2f})"
+
+
+def _overlaps(reports):
+    return f"two holders in {sum(bool(each.doubles) for each in reports)} of {len(reports)}"
+
+
+def _disturbances(reports):
+    if not any(each.is_disturbed for each in reports):
+        return "no gap, no move"
+    gaps, moves, removals, doubles, _ = zip(*reports, strict=True)
+    counts = f"moves: {sum(moves)}, removals: {sum(removals)}, overlaps: {sum(doubles)}"
+    return f"longest gap {max(gaps):.2f} s, {counts}"
+
+
+def _system(options):
+    # keepalived.service needs kill(1) from procps for a reload.
+    return debian.system(options.system, "keepalived", "needrestart", "procps")
+
+
+def _options():
+    rows = [line.split()[0] for line in __doc__.split("\n\n")[2].splitlines()]
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("setups", nargs="*", metavar="SETUP", default=SETUPS)
-    parser.add_argument("--rounds", type=int, default=10, help="of power cuts (10)")
-    parser.add_argument("--cuts", type=int, default=3, help="partitions, and outages (3)")
-    parser.add_argument("--minutes", type=float, default=0, help="without a fault, at the end (0)")
+    parser.add_argument("rows", nargs="*", metavar="ROW", default=rows)
+    parser.add_argument("--rounds", type=int, default=10, help="runs for each median (10)")
+    parser.add_argument("--seconds", type=float, default=60, help="of frozen-disks, link-cut (60)")
+    parser.add_argument("--minutes", type=float, default=30, help="of load; 0 omits it (30)")
+    parser.add_argument("--ttl", help="use this ttl, such as 3s, instead of raftd's default")
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--system", choices=debian.SUITES, default=debian.SUITES[0])
     options = parser.parse_args()
-    if not {*options.setups} <= {*SETUPS}:
-        parser.error(f"SETUP is one of {', '.join(SETUPS)}")
+    options.rows = ",".join(options.rows).split(",")
+    if unknown := [each for each in options.rows if each not in rows]:
+        parser.error(f"there is no row {unknown[0]!r}: choose from {', '.join(rows)}")
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    return options
+
+
+def main():
+    options = _options()
     if (reason := debian.why_not()) is not None:
         return reason
-    tree = debian.system(options.system, "keepalived", "nginx")
-    is_good = True
-    with (
-        tempfile.TemporaryDirectory() as name,
-        debian.installed(tree, Path(os.environ[debian.PACKAGE])) as installed,
-    ):
-        for setup in options.setups:
-            with Hosts.boot(installed, Path(name), Path(name)) as hosts, Probe(hosts) as probe:
-                set_up(hosts, setup)
-                is_good &= measure(hosts, probe, setup, options) or setup == "keepalived"
-    return 0 if is_good else 1
-
-
-def set_up(hosts, setup):
-    if setup == "keepalived":
-        for priority, host in zip((150, 100, 50), hosts.values(), strict=True):
-            host.write("/etc/keepalived/keepalived.conf", KEEPALIVED % priority)
-            host.sh("systemctl restart keepalived")
-        return
-    hosts.form_cluster("--tokens")
-    unit = "nginx" if setup == "service" else UNIT
-    for node, host in hosts.items():
-        host.sh("mkdir -p /etc/raftd/units /etc/systemd/system/nginx.service.d")
-        if setup != "defaults":
-            file = f"/etc/raftd/{node}.toml"
-            host.write(file, LAN_NODE + host.run("cat", file).stdout)
-            host.write(f"/etc/raftd/units/{unit}.toml", LAN_UNIT)
-            host.sh(f"systemctl restart raftd@{node}")
-        if setup == "service":
-            host.write("/etc/systemd/system/nginx.service.d/address.conf", BOUND)
-            host.sh("systemctl disable --now nginx")
-    for host in hosts.values():
-        host.sh(f"systemctl enable --now raftd-elect@{unit}")
-
-
-def measure(hosts, probe, setup, options):
-    """Print a line for each kind of fault. Returns whether all promises were kept."""
-    chance = random.Random(1)
-    for title, fault, leads, count in (
-        ("power cut", power_cut, False, options.rounds),
-        ("power cut of the leader", power_cut, True, options.rounds * (setup != "keepalived")),
-        ("partition", partition, False, options.cuts),
-        (f"outage of {OUTAGE_S} s", outage, False, options.cuts),
-    ):
-        times, doubles = [], 0
-        for _ in range(count):
-            node = probe.holder()
-            if setup != "keepalived":
-                lead(hosts, node if leads else chance.choice(sorted({*hosts} - {node})))
-            time.sleep(1 + chance.random() * (4 if setup == "defaults" else 1))
-            first, before = len(probe.answers) - 1, len(probe.doubles)
-            fault(hosts, probe, node)
-            probe.holder()
-            times.append(silence(probe.answers[first:]))
-            doubles += len(probe.doubles) > before
-        if times:
-            say(
-                f"{setup}, {title}: median {statistics.median(times):.2f} s ({min(times):.2f} to"
-                f" {max(times):.2f}), two holders in {doubles} of {count},"
-                f" load {os.getloadavg()[0]:.1f}"
-            )
-    return stays(hosts, probe, options.minutes) and not probe.doubles
-
-
-def silence(answers):
-    """The sum of all gaps that are more than a slow answer."""
-    gaps = (later - earlier for earlier, later in itertools.pairwise(answers))
-    return sum(gap for gap in gaps if gap > 0.5)
-
-
-def lead(hosts, node):
-    hosts[node].until("test $(raftctl locks -o json | grep -o 'node[123]' | sort -u | wc -l) = 3")
-    if hosts.leader() != node:
-        hosts[node].until(f"raftctl leader transfer {node}")
-
-
-def power_cut(hosts, probe, node):
-    began = time.monotonic()
-    hosts.power_off(node)
-    probe.answer_after(began + 0.5)
-    hosts.power_on(node)
-
-
-def partition(hosts, probe, node):
-    hosts.cut(node)
-    probe.answer_after(time.monotonic() + 0.5)
-    time.sleep(1)
-    hosts.heal(node)
-
-
-def outage(hosts, probe, _):
-    for node in hosts:
-        hosts.cut(node)
-    time.sleep(OUTAGE_S)
-    for node in hosts:
-        hosts.heal(node)
-    probe.answer_after(time.monotonic())
-
-
-def stays(hosts, probe, minutes):
-    """Whether the address stays where it is. Load the machine meanwhile, as with `make test`."""
-    if not minutes:
-        return True
-    node = probe.holder()
-    count, loads = len(probe.turns), []
-    for _ in range(max(1, int(minutes * 12))):
-        time.sleep(5)
-        loads.append(os.getloadavg()[0])
-    changes = probe.turns[count:]
-    say(
-        f"{minutes:g} minutes: {len(changes)} changes of the holder, load"
-        f" {statistics.mean(loads):.1f} ({min(loads):.1f} to {max(loads):.1f})"
-    )
-    if changes:
-        say(hosts[node].journal("--output=short-precise", "--lines=200"))
-    return not changes
+    if shutil.which("nft") is None:
+        return "blackouts need nft: apt-get install nftables"
+    with tempfile.TemporaryDirectory() as name:
+        package = Path(shutil.copy(os.environ[debian.PACKAGE], Path(name, "raftd.deb")))
+        with debian.installed(_system(options), package) as installed:
+            bench = Bench(options, installed, Path(name))
+            for row in options.rows:
+                if row != "load" or options.minutes > 0:
+                    bench.run(row)
+    names = [each.name for each in (RAFTD, SHORT_TTL, KEEPALIVED)]
+    print(f"\n| Fault | {' | '.join(names)} |\n|---|---|---|---|")
+    for title, cells in bench.table.items():
+        print(f"| {title} | {' | '.join(cells.get(each, '') for each in names)} |")
+    return "\n".join(f"FAILED: {each}" for each in bench.failures) or 0
 
 
 if __name__ == "__main__":

@@ -119,6 +119,21 @@ class Hosts(Mapping[str, Machine]):
     def heal(self, node: str) -> None:
         _ip("-n", self.network, "link", "set", f"vb-{node}", "master", "br0")
 
+    @contextmanager
+    def link_cut(self, *nodes: str) -> Iterator[None]:
+        """Drop all packets between these hosts. They still reach the other hosts and the client."""
+
+        def isolate(state: str) -> None:
+            for node in nodes:
+                port = (f"vb-{node}", "type", "bridge_slave", "isolated", state)
+                _ip("-n", self.network, "link", "set", *port)
+
+        try:
+            isolate("on")
+            yield
+        finally:
+            isolate("off")
+
     def power_off(self, node: str) -> None:
         """It is cut off first, or the kernel would close its connections politely."""
         with suppress(subprocess.CalledProcessError):  # it is off already
