@@ -189,23 +189,31 @@ def pause_of_host(lab, node, seconds):
 
 
 def tolerance(lab, chance, fault, longest_s, passes):
-    """Return the longest duration of the fault that disturbs the only contender in none of `passes`
-    attempts in a row. Each disturbance shortens the duration by STEP_S."""
+    """Return the longest duration of the fault, in steps of STEP_S up to `longest_s`, that disturbs
+    the only contender in none of `passes` attempts."""
     (contender,) = lab.contenders
-    steps, passed = round(longest_s / STEP_S), 0
-    while steps and passed < passes:
-        node = lab.probe.holder(contender.addresses[0])
+
+    def disturbs(steps):
+        node = lab.probe.holder(contender.addresses[0], stable_s=1)
         time.sleep(chance.random())
         since = time.monotonic()
         fault(lab, node, steps * STEP_S)
         # After a blackout, TCP can stay silent until the lease has expired.
-        time.sleep(max(1, longest_s + 0.5 - steps * STEP_S))
+        time.sleep(max(0.5, longest_s + 0.3 - steps * STEP_S))
         report = lab.reports(since)[contender]
         if report.moves or report.removals:
-            steps, passed = steps - 1, 0
             lab.settle()
-        else:
-            passed += 1
+            return True
+        return False
+
+    # A failed attempt takes longest, so the search begins with larger steps.
+    steps = round(longest_s / STEP_S)
+    for coarse in range(steps - 2, 0, -3):
+        if not disturbs(coarse):
+            break
+        steps = coarse - 1
+    while steps and any(disturbs(steps) for _ in range(passes)):
+        steps -= 1
     return steps * STEP_S
 
 

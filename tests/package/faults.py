@@ -69,10 +69,10 @@ def frozen_disk(host):
         yield
 
 
-def control_group(host, unit="-.slice"):
+def control_group(host, unit=""):
     """Return the directory of a running unit's control group. By default it is the whole host's."""
     top = host.process_directory() / "root/sys/fs/cgroup"
-    return top / host.show(unit, "ControlGroup").lstrip("/")
+    return top / host.show(unit, "ControlGroup").lstrip("/") if unit else top
 
 
 @contextmanager
