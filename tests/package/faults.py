@@ -16,7 +16,14 @@ from tests.package.machine import Failed
 
 DATA = "var/lib/raftd"
 _DISK_BYTES = 2 << 30
-_FREEZE = 'trap "" HUP INT TERM; fsfreeze --freeze . && { echo; read -r _; fsfreeze --unfreeze .; }'
+_FREEZE = """
+trap "" HUP INT PIPE TERM
+exec 3<"$0"
+fsfreeze --freeze /dev/fd/3 || exit
+echo
+read -r _
+fsfreeze --unfreeze /dev/fd/3
+"""
 """It thaws at the end of its input, and therefore also if the tests are killed. A process that
 waits for a frozen file system cannot be killed, so its host could not be stopped otherwise."""
 _BLACKOUT = """
@@ -62,8 +69,8 @@ def frozen_disk(host):
     if (root / DATA).stat().st_dev != (root / "dev/data").stat().st_rdev:
         raise Failed(f"/{DATA} of {host.name} is not on its loop device")
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    command = ["sh", "-c", _FREEZE]
-    with subprocess.Popen(command, cwd=root / DATA, start_new_session=True, **pipes) as freezer:
+    command = ["sh", "-c", _FREEZE, root / DATA]
+    with subprocess.Popen(command, start_new_session=True, **pipes) as freezer:
         if not freezer.stdout.readline():
             raise Failed(f"cannot freeze /{DATA} of {host.name}")
         yield
