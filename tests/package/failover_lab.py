@@ -159,12 +159,14 @@ class Lab:
     def move(self, unit, node):
         self.hosts[node].until(f"raftctl units move {unit} {node}")
 
-    def gather(self):
-        """Move everything to one host, and return it. keepalived cannot be told where to go, so
-        its holder decides."""
-        holders = self.settle()
+    def deciding_holder(self):
+        """Return keepalived's holder if it runs, because it cannot be told where to go."""
         deciding = min(self.contenders, key=lambda each: each.is_raftd)
-        node = self.probe.holder(deciding.addresses[0])
+        return self.probe.holder(deciding.addresses[0])
+
+    def gather(self):
+        """Move everything to one host, and return it."""
+        holders, node = self.settle(), self.deciding_holder()
         if elsewhere := [unit for unit, holder in holders.items() if holder != node]:
             self.each(lambda unit: self.move(unit, node), elsewhere)
             return self.gather()

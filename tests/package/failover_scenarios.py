@@ -72,6 +72,36 @@ def partition(lab, node, pause=None):
 # ---- Faults that must move nothing
 
 
+def _restart(lab, count, *, with_leader):
+    """Restart raftd and keepalived on keepalived's holder, and with a `count` of 2 on a second
+    host at the same time."""
+    node = lab.deciding_holder()
+    leader = lab.lead(node) if with_leader else lab.lead(*lab.others(node))
+    nodes = [node, *(each for each in lab.others(node) if each != leader)][:count]
+    lab.each(lambda each: lab.hosts[each].sh(f"systemctl restart raftd@{each} keepalived"), nodes)
+
+
+def _needrestart(lab):
+    def invocations():
+        return set(lab.each(lambda node: lab.hosts[node].show(f"raftd@{node}", "InvocationID")))
+
+    before = invocations()
+    printed = lab.on_all(NEEDRESTART)
+    if before & invocations():
+        raise Failed("\n".join(["needrestart has not restarted all nodes", *printed]))
+
+
+_TASKS = {
+    "restart on a follower": lambda lab: _restart(lab, 1, with_leader=False),
+    "restart on the leader": lambda lab: _restart(lab, 1, with_leader=True),
+    "restart on both followers": lambda lab: _restart(lab, 2, with_leader=False),
+    "restart on the leader and a follower": lambda lab: _restart(lab, 2, with_leader=True),
+    "package upgrade on all hosts": lambda lab: lab.on_all(REINSTALL),
+    "agent reload on all hosts": lambda lab: lab.on_all(RELOAD),
+    "needrestart on all hosts": _needrestart,
+}
+
+
 def maintenance(lab):
     """Yield the title and the reports of each routine task.
 
@@ -79,31 +109,11 @@ def maintenance(lab):
     units = [unit for each in lab.contenders for unit in each.units]
     for unit, node in zip(units, itertools.cycle(lab.hosts)):
         lab.move(unit, node)
-
-    def restart(*nodes):
-        lab.each(
-            lambda node: lab.hosts[node].sh(f"systemctl restart raftd@{node} keepalived"), nodes
-        )
-
-    tasks = {
-        "restart on a follower": lambda leader, followers: restart(followers[0]),
-        "restart on the leader": lambda leader, followers: restart(leader),
-        "restart on both followers": lambda leader, followers: restart(*followers),
-        "restart on the leader and a follower": lambda leader, followers: restart(
-            leader, followers[0]
-        ),
-        "package upgrade on all hosts": lambda *_: lab.on_all(REINSTALL),
-        "agent reload on all hosts": lambda *_: lab.on_all(RELOAD),
-        "needrestart on all hosts": lambda *_: lab.on_all(NEEDRESTART),
-    }
     lab.settle()
     lab.wait_out_grace()
-    for title, task in tasks.items():
-        # keepalived's holder is always among the restarted hosts.
-        node = lab.probe.holder(min(lab.contenders, key=lambda each: each.is_raftd).addresses[0])
-        leader = lab.lead(node) if "leader" in title else lab.lead(*lab.others(node))
+    for title, task in _TASKS.items():
         since = time.monotonic()
-        task(leader, sorted(lab.others(leader), key=lambda each: each != node))
+        task(lab)
         lab.note_start(*lab.hosts)
         lab.wait_out_grace()  # The grace could hide a failure, or help the next task.
         time.sleep(RECOVERY_S)
