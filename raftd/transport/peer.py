@@ -29,8 +29,10 @@ from raftd.wire.address import AddressError, parse
 
 log = logging.getLogger("raftd.transport")
 
-SILENCE = 1.0
-"""If calls fail and there was no response for this many seconds, the connection counts as dead."""
+SILENCE = 2.0
+"""If calls fail and there was no response for this many seconds, the connection counts as dead.
+After an outage of about a second, TCP retransmits within 1.7 s. A new connection would take longer,
+because its first packet would be lost, and sessions with a short TTL would expire meanwhile."""
 PACE = 64 << 10
 """Bytes per second that a link is expected to carry."""
 SLOWEST = 4 << 10
