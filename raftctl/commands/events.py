@@ -80,10 +80,10 @@ def _of_units(session: Session, found: records.Records) -> Iterator[_Line]:
     for move in known:
         text = f"{move.unit} {move.way}: {move.reason}"
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
-    elected, elections = survey.elected(session), leaders.changes(found)
+    elected = survey.elected(session)
     now_ms = time.time_ns() // 1_000_000
     for unit in sorted(elected.union(move.unit for move in known)):
-        for each in outages.outages(session, unit, elections, is_elected=unit in elected):
+        for each in outages.outages(session, unit, found, is_elected=unit in elected):
             text, outage = f"{unit} ran nowhere {each.in_words(now_ms)}", each.as_json(now_ms)
             yield _Line(each.start_ms, "outage", each.previous, text, unit=unit, outage=outage)
 

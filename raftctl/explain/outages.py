@@ -7,16 +7,17 @@ work without a quorum.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftctl.elect import settings
+from raftctl.elect.files import Files
 from raftctl.elect.service import STEADY_S
-from raftctl.explain.leaders import Change
+from raftctl.explain import leaders
 from raftctl.explain.moves import history, text
+from raftctl.explain.records import Records
 from raftctl.failure import Failure
-from raftctl.margins import Margins
 from raftctl.session import Session
 from raftctl.units import duration, moment
 from raftd.workloads import agents
@@ -30,6 +31,8 @@ SEARCHED = 20_000
 """This many changes of a unit's queue are searched, and as many of its reports."""
 _LATE_MS = 2000
 """A lease may expire this much later than its TTL."""
+_GRACE_MS = 10_000
+"""The start or stop of a node extends a direct lease by this time."""
 
 
 class Outage(NamedTuple):
@@ -62,9 +65,7 @@ class Outage(NamedTuple):
         return max(self.start_ms, now_ms) if self.end_ms is None else self.end_ms
 
 
-def outages(
-    session: Session, unit: str, elections: Sequence[Change], *, is_elected: bool
-) -> list[Outage]:
+def outages(session: Session, unit: str, records: Records, *, is_elected: bool) -> list[Outage]:
     """Return the unit's outages, the oldest first. A unit that no longer `is_elected` has no
     ongoing outage. Raises Failure."""
     events: list[Event] = []
@@ -77,7 +78,7 @@ def outages(
     events = [each for each in events if each["revision"] >= complete_from]
     ttl_ms = _ttl_ms(unit)
     return [
-        _bounded(outage, ttl_ms, elections) if has_expired else outage
+        _bounded(outage, ttl_ms, records) if has_expired else outage
         for outage, has_expired in _replay(sorted(events, key=lambda each: each["revision"]))
         if is_elected or outage.end_ms is not None
     ]
@@ -150,25 +151,35 @@ def _is_unobserved(known: dict[str, _Agent]) -> bool:
     return Status.HELD_SILENT in statuses and Status.HELD_STOPPED not in statuses
 
 
-def _bounded(outage: Outage, ttl_ms: int, elections: Sequence[Change]) -> Outage:
+def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
     """Estimate the start of an outage whose first sign is the end of the holder's lease.
 
-    The holder stopped at most one TTL earlier. A new leader starts each TTL again, so the time
-    without a leader is added. No set outlasts its TTL without a leader."""
-    start_ms, earliest_ms = outage.start_ms, outage.start_ms - ttl_ms - _LATE_MS
-    for each in reversed(elections):
-        if each.leader and each.previous and earliest_ms <= each.time_ms <= outage.start_ms:
+    The holder stopped at most one TTL and one grace period earlier. Only a leader can end a lease,
+    so the time without one is added. No set outlasts its lease without a majority."""
+    start_ms, end_ms = outage.start_ms, outage.start_ms
+    earliest_ms = end_ms - ttl_ms - _LATE_MS
+    restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
+
+    def grace_ms(from_ms: int) -> int:
+        return _GRACE_MS * any(from_ms - _GRACE_MS <= each <= end_ms for each in restarts)
+
+    earliest_ms -= grace_ms(earliest_ms)
+    for each in reversed(leaders.changes(records)):
+        if each.leader and each.previous and earliest_ms <= each.time_ms <= end_ms:
             if each.no_writes_ms is None:
                 return outage._replace(start_ms=start_ms)
             lost_ms = each.time_ms - each.no_writes_ms
-            start_ms, earliest_ms = min(start_ms, lost_ms + ttl_ms), lost_ms - ttl_ms - _LATE_MS
+            lease_ms = ttl_ms + grace_ms(lost_ms - ttl_ms)
+            earliest_ms = min(earliest_ms, lost_ms - lease_ms - _LATE_MS)
+            if each.cause.code == "no-quorum" or outage.previous in each.cause.nodes:
+                start_ms = min(start_ms, lost_ms + lease_ms)
     return outage._replace(start_ms=start_ms, earliest_ms=earliest_ms)
 
 
 def _ttl_ms(unit: str) -> int:
-    """The history has no TTLs, so this is the one in this host's file for the unit."""
+    """The history has no TTLs, so this is the one that the unit's set has on this host."""
     try:
-        margins = settings.load(unit).margins
+        chosen = settings.load(unit)
     except Failure:
-        margins = Margins()
-    return int(margins.ttl_s * 1000)
+        chosen = settings.Settings()
+    return int(chosen.margins_for([each.name for each in Files(unit).members()]).ttl_s * 1000)

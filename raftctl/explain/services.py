@@ -70,7 +70,7 @@ def _outages(session: Session, unit: str, found: records.Records) -> list[dict[s
     is_elected, now_ms = unit in survey.elected(session), time.time_ns() // 1_000_000
     return [
         each.as_json(now_ms) | {"text": each.in_words(now_ms)}
-        for each in outages.outages(session, unit, leaders.changes(found), is_elected=is_elected)
+        for each in outages.outages(session, unit, found, is_elected=is_elected)
     ]
 
 

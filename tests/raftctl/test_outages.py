@@ -13,7 +13,9 @@ from raftctl.encoding import wire
 from raftctl.explain import outages
 from raftctl.explain.causes import Cause
 from raftctl.explain.leaders import Change
+from raftctl.explain.records import Records
 from raftd.errors import CallFailed
+from raftd.workloads.keys import UNITS
 from tests.raftctl.elections import UNIT, make_world
 from tests.raftctl.elections_nodes import ADMIN
 from tests.raftctl.test_election import wish
@@ -61,7 +63,7 @@ def shown(world, monkeypatch):
             yield common | {"key": wire(each.key), "value": value}
 
     monkeypatch.setattr(outages, "history", history)
-    return outages.outages(None, UNIT, [], is_elected=True)
+    return outages.outages(None, UNIT, Records([]), is_elected=True)
 
 
 def faults(world, chance):
@@ -145,18 +147,12 @@ def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raf
     assert "(ongoing)" in explained
 
 
-@pytest.mark.parametrize(
-    ("no_writes_ms", "words"),
-    [
-        (0, "for 1.0 s to 19 s"),
-        (3_600_000, "for 59 min 47 s to 1 h"),
-        (None, "for at least 1.0 s"),
-    ],
-)
-def test_an_unrecorded_stop_includes_the_time_without_a_quorum(monkeypatch, no_writes_ms, words):
+def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
+    """Describe an outage on node a, whose lease ends at 9,000 s. It is over one second later."""
+
     def history(_session, key, *, prefix):
         changes = [(1, "1", "runs"), (9_000_000, "1", None), (9_001_000, "2", "runs")]
-        for time_ms, lease, value in reversed(changes) if key.startswith(LOCK) else ():
+        for time_ms, lease, value in reversed(changes) if key.startswith(UNITS) else ():
             common = {"revision": time_ms, "time_ms": time_ms, "node": "a"}
             yield common | {
                 "key": wire(f"{key}{lease}".encode()),
@@ -164,6 +160,32 @@ def test_an_unrecorded_stop_includes_the_time_without_a_quorum(monkeypatch, no_w
             }
 
     monkeypatch.setattr(outages, "history", history)
-    election = Change(2, "b", 8_999_000, "a", 1, Cause("no-quorum", (), ""), no_writes_ms)
-    (found,) = outages.outages(None, "web.service", [election], is_elected=True)
-    assert words in found.in_words(0)
+    monkeypatch.setattr(outages.leaders, "changes", lambda _: elections)
+    records = Records([{"node": "b", "events": events}])
+    (found,) = outages.outages(None, unit, records, is_elected=True)
+    return found.in_words(0)
+
+
+@pytest.mark.parametrize(
+    ("cause", "no_writes_ms", "words"),
+    [
+        ("no-quorum", 0, "for 1.0 s to 19 s"),
+        ("no-quorum", 3_600_000, "for 59 min 47 s to 1 h"),
+        ("no-quorum", None, "for at least 1.0 s"),
+        ("disk-slow", 3_600_000, "for 1.0 s to 1 h"),  # the voters may have renewed the lease
+    ],
+)
+def test_an_unrecorded_stop_includes_the_time_without_a_leader(
+    monkeypatch, cause, no_writes_ms, words
+):
+    election = Change(2, "b", 8_999_000, "c", 1, Cause(cause, ("c",), ""), no_writes_ms)
+    assert words in unrecorded_stop(monkeypatch, elections=[election])
+
+
+@pytest.mark.parametrize(
+    ("start_ms", "words"), [(8_980_000, "for 1.0 s to 5.4 s"), (8_988_000, "for 1.0 s to 15 s")]
+)
+def test_an_unrecorded_stop_of_an_address_includes_a_grace_period(monkeypatch, start_ms, words):
+    events = [{"kind": "started", "time_ms": start_ms, "term": 1}]
+    unit = "raftd-address@192.0.2.10-24.service"
+    assert words in unrecorded_stop(monkeypatch, unit, events=events)
