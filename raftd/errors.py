@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+EXPIRED = "it has expired, because its node did not reach a majority in time"
+"""The reason of LeaseLost for an overdue direct lease. It is stored, so it must never change."""
+
 
 class Code(StrEnum):
     """A code keeps its name and meaning in all releases. docs/api.md explains each."""

@@ -20,7 +20,7 @@ from raftctl.elect.lease_choice import LeaseChoice
 from raftctl.elect.queue import TIMEOUT_S, Place, Queue
 from raftctl.elect.settings import Settings
 from raftctl.elect.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
-from raftd.errors import CallFailed, LeaseLost
+from raftd.errors import EXPIRED, CallFailed, LeaseLost
 
 STEP_S = 0.25
 """The longest pause of a holder."""
@@ -136,7 +136,8 @@ class Tenure:
             if not self.has_lock and self.place.acquire(0):
                 self._apply(Change.GRANTED)
         except LeaseLost as lost:
-            was_broken = self.place.until <= self._host.now() < self.until
+            is_early = self.place.until <= self._host.now() < self.until
+            was_broken = is_early and lost.reason != EXPIRED
             if self.may_be_running:  # if the lock was taken away, another host may get it soon
                 self.doubt()
             return Loss(lost.reason, was_broken)

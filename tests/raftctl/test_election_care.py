@@ -7,6 +7,7 @@ import pytest
 from raftctl.elect.settings import CheckSettings, Settings
 from raftctl.failure import Failure
 from raftctl.margins import Margins
+from raftd.errors import EXPIRED
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, SERVICES
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
@@ -40,6 +41,15 @@ def three(make_world):
 
 def last_move(world):
     return services.decode(Move(), world.get(f"{SERVICES}{UNIT}"))[:3]
+
+
+@pytest.mark.parametrize(("reason", "is_broken"), [("it hangs", True), (EXPIRED, False)])
+def test_an_expired_lease_is_not_recorded_as_a_broken_lock(three, reason, is_broken):
+    world = three()
+    world.lease("close", world.queue()[0].lease, reason)
+    world.run(3)
+    assert (last_move(world)[2] == "its lock was broken") == is_broken
+    assert world.running() == ["node2" if is_broken else "node1"]  # the last holder comes first
 
 
 # ---- sets and times

@@ -18,7 +18,7 @@ from contextlib import suppress
 
 import trio
 
-from raftd.errors import CallFailed, NoQuorum
+from raftd.errors import EXPIRED, CallFailed, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.lease_times import CLOCK_ERROR, GRACE
@@ -27,7 +27,6 @@ from raftd.raft.configuration import Configuration
 from raftd.scheduler.promise import Promise
 from raftd.state_machine import features
 from raftd.state_machine.kv import queries
-from raftd.state_machine.kv.leases import EXPIRED
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import SessionsRequest, SessionsResponse, Voters

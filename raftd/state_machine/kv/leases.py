@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Iterable
 from typing import Any
 
-from raftd.errors import Code
+from raftd.errors import EXPIRED, Code
 from raftd.state_machine.kv import writers
 from raftd.state_machine.kv.changes import TooMuch, delete_leased
 from raftd.state_machine.kv.commands import (
@@ -35,8 +35,6 @@ entries. No keys belong to it. It is closed from the beginning, so nobody can ke
 only the leader ends it."""
 FOUNDING_TTL_MS = 60_000
 FOUNDING_CLOSED = "it only delays new leases, because this cluster was made from older data"
-EXPIRED = "it has expired, because its node did not reach a majority in time"
-"""Why LeaseExpire closes a lease. This text is stored, so it must never change."""
 INDEXES_PER_MS = 10
 """A new cluster begins at an index that is the time: see raftd.offline.founding."""
 
