@@ -43,7 +43,7 @@ help:
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
 	@echo '             MINUTES=, SUITE=trixie'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
-	@echo 'make test-model   checks the model of promises with spin; some minutes'
+	@echo 'make test-model   checks the models of commit promises and of sessions with spin; some minutes'
 	@echo 'make lock    pin the newest dependencies (network)'
 	@echo 'make clean   remove .venv and everything else that was generated'
 
