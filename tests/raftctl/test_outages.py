@@ -148,7 +148,7 @@ def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raf
 
 
 def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
-    """Describe an outage on node a, whose lease ends at 9,000 s. It is over one second later."""
+    """Describe an outage on node a, whose lease expires at 9,000 s. It is over one second later."""
 
     def history(_session, key, *, prefix):
         changes = [(1, "1", "runs"), (9_000_000, "1", None), (9_001_000, "2", "runs")]

@@ -1,6 +1,6 @@
 """`boot_clone` starts a copy of a running member's disk at another address.
 
-a clone takes nothing over    it ends by itself, no member has admitted it, and one has recorded it.
+a clone takes nothing over    it stops itself, no member has admitted it, and one has recorded it.
                               It renews no session, and answers no request about sessions
 
 It sends under the member's name, and gets the answers. Requests to that name reach the original.

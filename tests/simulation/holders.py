@@ -22,7 +22,7 @@ from tests.simulation.violation import Violation
 KEEPS = "a live holder keeps its lease"
 POLL = 0.02
 DISK_FAULTS = ("", "stalled disk", "stalled disk", "stalled state", "full disk")
-OTHER_FAULTS = ("", "leader dies", "leader is cut off", "link to the leader", "transfer")
+OTHER_FAULTS = ("", "leader dies", "leader is partitioned", "link to the leader", "transfer")
 
 
 async def voters_ready(stage):
@@ -84,7 +84,7 @@ async def check(world, ttl=1.0):
             case "leader dies":
                 protected.remove(leader.host)
                 majority.strike(leader.host, "dead")
-            case "leader is cut off":
+            case "leader is partitioned":
                 protected.remove(leader.host)
                 stage.cut_off(leader)
             case "link to the leader":

@@ -12,7 +12,7 @@ a lease. All other leases are renewed by the leader (raftd.node.requests.leases)
   leader asks again, and each voter that responds refuses the lease from then on. If a majority
   still reports it as overdue, the leader ends it.
 
-No lease ends before the time that its holder was told, because any two majorities share a voter.
+No lease expires before the time that its holder was told, because any two majorities share a voter.
 That voter has either accepted the renewal before the second question, and does not report the lease
 as overdue, or it refuses the renewal. Terms play no part, so any later leader can finish the work.
 
