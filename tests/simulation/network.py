@@ -71,6 +71,8 @@ class Port:
         self.receivers = RECEIVERS
         """Those that are free. Without one, a request is lost."""
         self.guests = None
+        self.is_closing = False
+        """Whether the node's tasks have ended. The daemon then closes its transport."""
         self.shown: Certified | None = None
         """Its own certificate. None without TLS."""
         self.trust = Trust()
@@ -210,6 +212,8 @@ class Network:
     def request(self, call: Call) -> None:
         """Bring it to whoever has that name."""
         source = call.sender.name
+        if call.sender.port.is_closing and call.sender.host.stalls is not None:
+            return  # A process that cannot exit because its disk hangs sends no more heartbeats.
         if (source, call.to) in self.blocked or (call.to in self.starved and call.is_bulk):
             return
         if b"sessions?" in call.request and not self._passes(call):

@@ -131,7 +131,10 @@ class Process:
                     self._watch()
                     if self.host.differs:
                         self.distrust()
-                    await self.node.run()
+                    try:
+                        await self.node.run()
+                    finally:
+                        self.port.is_closing = True
         except* (Exception, Crashed) as group:
             error = group
         self.host.is_unwinding = False
