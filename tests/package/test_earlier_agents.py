@@ -203,7 +203,11 @@ def test_preferences_and_a_fenced_set_outlive_the_upgrade_from_0_3(old_hosts):
         for node, host in hosts.items():
             upgrade_from_0_3(host, node)
         wait_until_healthy(first)
-        assert what_must_not_change(hosts) == before
+        after = what_must_not_change(hosts)
+        # The holder's new agent also locks the address without its prefix length, with its lease.
+        lease = before["places"][0].rpartition("/")[2]
+        after["places"].remove(f"raftd/units/raftd-address@192.0.2.10/{lease}")
+        assert after == before
         assert turns(hosts) == ["node1"]
 
         second.sh(f"systemctl stop {WEB}")
