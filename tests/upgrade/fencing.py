@@ -89,6 +89,9 @@ class Fencing(ExitStack):
         """
         copy = node.directory / "copy"
         shutil.rmtree(copy, ignore_errors=True)
-        shutil.copytree(node.directory / "run/raftd-elect", copy / "run/raftd-elect")
+        unfinished = shutil.ignore_patterns("*.new")  # The agent renames them at any moment.
+        shutil.copytree(
+            node.directory / "run/raftd-elect", copy / "run/raftd-elect", ignore=unfinished
+        )
         output = run_python(self._releases[node.name], node, "-c", _READ_DEADLINES)
         return json.loads(output).get("app.service")
