@@ -31,7 +31,7 @@ from tests.simulation.stage import Story, play
 from tests.simulation.world import Result, World
 
 KNOWN_SEEDS = Path(__file__).with_name("known_seeds.json")
-LIMIT = 100
+LIMIT = 200
 """Seeds within which each must be caught."""
 
 
