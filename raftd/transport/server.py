@@ -166,6 +166,7 @@ class Server:
         """The connection of the request that was last passed to the handler."""
         self._listening: Listening | None = None
         self._receivers: list[Receiver] = []
+        self.is_closed = False
 
     @property
     def is_waiting(self) -> bool:
@@ -236,6 +237,7 @@ class Server:
         self._receivers = [Receiver(self, self._socket, handler) for _ in range(receivers)]
 
     def close(self) -> None:
+        self.is_closed = True
         for receiver in self._receivers:
             receiver.close()
         if self._listening is not None:

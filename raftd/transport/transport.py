@@ -92,7 +92,7 @@ class Transport:
 
         Runs until cancelled or closed, and reports `started` once it listens, or waits for its
         address: see `warning`. If the handler raises an exception, it is logged, and there is no
-        response. Raises AddressInUse, CannotListen.
+        response. After it has ended, new calls fail. Raises AddressInUse, CannotListen.
         """
         self._server = server = Server(
             self._scheduler,
@@ -274,6 +274,9 @@ class Transport:
         known = self._peers.get(peer)
         if known is None:
             return Promise.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
+        if self._server is not None and self._server.is_closed:
+            # A stopping leader may wait long for a hung disk. It must not prevent an election.
+            return Promise.failed(NotConnected("this node is stopping"))
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
             return Promise.failed(NotConnected("this node waits for its own address"))

@@ -72,7 +72,7 @@ class Port:
         """Those that are free. Without one, a request is lost."""
         self.guests = None
         self.is_closing = False
-        """Whether the node's tasks have ended. The daemon then closes its transport."""
+        """Whether `serve` has ended. The real transport then sends no more requests."""
         self.shown: Certified | None = None
         """Its own certificate. None without TLS."""
         self.trust = Trust()
@@ -87,7 +87,10 @@ class Port:
     ) -> None:
         self.handler = handler
         task_status.started()
-        await trio.sleep_forever()
+        try:
+            await trio.sleep_forever()
+        finally:
+            self.is_closing = True
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
@@ -213,7 +216,7 @@ class Network:
         """Bring it to whoever has that name."""
         source = call.sender.name
         if call.sender.port.is_closing and call.sender.host.stalls is not None:
-            return  # A process that cannot exit because its disk hangs sends no more heartbeats.
+            return  # Without a hung disk, the process exits before its requests can matter.
         if (source, call.to) in self.blocked or (call.to in self.starved and call.is_bulk):
             return
         if b"sessions?" in call.request and not self._passes(call):

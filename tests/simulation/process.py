@@ -131,10 +131,7 @@ class Process:
                     self._watch()
                     if self.host.differs:
                         self.distrust()
-                    try:
-                        await self.node.run()
-                    finally:
-                        self.port.is_closing = True
+                    await self.node.run()
         except* (Exception, Crashed) as group:
             error = group
         self.host.is_unwinding = False

@@ -221,6 +221,25 @@ async def test_closing_the_answering_end_returns_from_serve(scheduler: Scheduler
     await server.aclose()
 
 
+@pytest.mark.parametrize("listen", ["tcp://127.0.0.1:0", "ipc://{directory}/s"])
+async def test_a_node_that_has_stopped_answering_calls_nobody(scheduler, tmp_path, listen):
+    """A stopping leader may wait long for a hung disk. Its heartbeats would prevent an election."""
+    listen = listen.format(directory=tmp_path)
+    stopping = Transport(scheduler, listen, max_message_bytes=100, allow_plaintext=True)
+    try:
+        async with transport(echo, "tcp://127.0.0.1:0") as follower:
+            stopping.set_peer("a", follower.address)
+            async with trio.open_nursery() as nursery:
+                await nursery.start(stopping.serve, unanswered)
+                await eventually(lambda: stopping.call("a", b"x", 5))
+                nursery.cancel_scope.cancel()
+            with pytest.raises(Unreachable, match="this node is stopping") as caught:
+                await stopping.call("a", b"x", 5)
+            assert not caught.value.sent
+    finally:
+        await stopping.aclose()
+
+
 async def test_calls_reach_a_peer_at_its_new_address() -> None:
     async with transport(echo) as one, transport(echo) as two, caller() as client:
         client.set_peer("a", one.address)
