@@ -7,6 +7,7 @@ from random import Random
 
 import msgspec
 import pytest
+import trio
 
 from raftd.api.access import Caller
 from raftd.api.keys import Keys
@@ -18,7 +19,7 @@ from raftd.wire import codec, joining
 from raftd.wire.client_messages import RosterRequest
 from tests.simulation import stories_keys
 from tests.simulation.campaign import one_line, run_seed
-from tests.simulation.keys import STRANGER
+from tests.simulation.keys import STRANGER, first_key
 from tests.simulation.stage import play
 from tests.varlink.fake_node import FakeNode
 
@@ -38,6 +39,50 @@ def test_seeds():
         assert not result.property, one_line(result)
         happened.update(result.faults)
     assert happened.keys() >= {"new key", "joined with a token", "certificate refused"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("unreachable", range(3))
+@pytest.mark.parametrize("seed", range(4))
+def test_one_wrong_clock_voids_no_token(seed, unreachable):
+    """A node restarts with a date at which its key is due, and at first reaches only some voters.
+    The token is used as soon as that node reaches all voters and leads."""
+
+    async def story(stage):
+        random, world = Random(f"{seed} {unreachable}"), stage.world
+        leader, wrong, other = await stories_keys.nodes(stage)
+        token = await stories_keys.invite(stage, leader, "n4", joins=False)
+        await trio.sleep(1)
+        before = leader.state.configuration.keys[wrong.name]
+        stories_keys.off(stage, wrong)
+        wrong.host.wall_offset = random.choice((-1, 1)) * random.uniform(1, 9) * stories_keys.YEAR
+        for each in (other, leader)[:unreachable]:
+            world.network.cut |= {(wrong.name, each.name), (each.name, wrong.name)}
+        wrong = await stories_keys.on(stage, wrong)
+        await trio.sleep(random.uniform(1, 15))
+        stage.heal()
+        await trio.sleep(1)
+        await stage.hand_over(wrong)
+        assert wrong.host.keys.keyring.next_key is None
+        assert wrong.state.configuration.keys[wrong.name] == before
+        answer = await stories_keys.ask(stage, token, first_key("n4").certificate)
+        assert isinstance(answer, joining.JoinResponse), answer
+        world.keys.joining.remove("n4")
+
+    _play(story)
+
+
+def test_a_renewal_continues_when_the_token_has_expired():
+    async def story(stage):
+        leader, wrong, _ = await stories_keys.nodes(stage)
+        await stories_keys.invite(stage, leader, "n4", joins=False)
+        await stories_keys.change(leader, RenewKeys())
+        stories_keys.pass_time(stage, stories_keys.HOUR + 1)
+        wrong.host.wall_offset = 0
+        await stage.until(lambda: all(map(stories_keys.has_new_key, stage.world.up)))
+        stage.world.keys.joining.remove("n4")
+
+    _play(story)
 
 
 def test_no_request_without_the_secret_changes_or_shows_anything():

@@ -36,18 +36,24 @@ def _needs_the_time(core: Core) -> bool:
     return role is LEADER or (role is not Role.FOLLOWER and core.clock.reached() is None)
 
 
-async def refresh(core: Core, peers: Peers) -> None:
-    """Compare the clocks, unless `core.clock` is current or another task has just done so."""
+async def refresh(core: Core, peers: Peers, *, force: bool = False) -> None:
+    """Compare the clocks, unless another task has just done so.
+
+    Without `force`, the comparison is also skipped if `core.clock` is current.
+    """
     clock, called_at = core.clock, trio.current_time()
-    if not clock.is_current:
+    if force or not clock.is_current:
         async with clock.comparing:
-            if not clock.is_current and clock.compared_at <= called_at:
+            if (force or not clock.is_current) and clock.compared_at <= called_at:
                 await _compare(core, peers)
 
 
 async def agreed_time_ms(core: Core, peers: Peers) -> int:
-    """Return the majority's Unix time in milliseconds."""
-    await refresh(core, peers)
+    """Return the majority's Unix time in milliseconds.
+
+    An inconclusive comparison is repeated, because a voter that it missed may respond now.
+    """
+    await refresh(core, peers, force=not is_agreement(core.clock.bounds()))
     return int(core.clock.now() * 1000)
 
 

@@ -17,12 +17,12 @@ import trio
 
 from raftd.config.credentials import CredentialsError
 from raftd.errors import CallFailed
-from raftd.node.admin.clocks import agreed_time_ms
+from raftd.node.admin import clocks
 from raftd.node.admin.members import Members
 from raftd.node.admin.poll import poll
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.raft.configuration import MemberKeys, Roster
+from raftd.raft.configuration import MemberKeys, Roster, Token
 from raftd.raft.key_changes import SetCertificates
 from raftd.storage.disk import DiskFull
 from raftd.transport.trust import OwnKey, fingerprint
@@ -118,15 +118,26 @@ class Renewal:
         return [name for name in others if saved.get(name, 0) < roster.index]
 
     async def _open_token(self) -> str | None:
-        """A token has the fingerprints from when it was made. A wrong clock may be the reason for
-        this renewal, so it alone does not show that a token has expired."""
-        now_ms = self._now_ms()
+        """Return the reason to wait for an unused token, or None if all of them have expired.
+
+        A token lists the fingerprints from when it was created, so a new key would void it.
+        """
         if any(not keys.certificates for keys in self._state.configuration.keys.values()):
-            now_ms = await agreed_time_ms(self._core, self._peers)
+            await clocks.refresh(self._core, self._peers)
         for name, keys in self._state.configuration.keys.items():
-            if not keys.certificates and keys.token and keys.token.is_valid(now_ms):
+            if not keys.certificates and keys.token and self._may_be_valid(keys.token):
                 return f"waits until {name} has joined, or its token has expired"
         return None
+
+    def _may_be_valid(self, token: Token) -> bool:
+        """Return True unless a majority's clocks show that the token has expired.
+
+        This host's clock is no evidence, because a wrong date may be the reason for the renewal.
+        """
+        clock = self._core.clock
+        if clock.reached() is None:
+            return True
+        return token.is_valid(int(clock.bounds().nearest(token.made_ms / 1000) * 1000))
 
     async def _commit(self, before: tuple[bytes, ...], after: tuple[bytes, ...]) -> str | None:
         change = SetCertificates(self._state.name, before, after)
