@@ -57,7 +57,7 @@ def test_one_wrong_clock_voids_no_token(seed, unreachable):
         stories_keys.off(stage, wrong)
         wrong.host.wall_offset = random.choice((-1, 1)) * random.uniform(1, 9) * stories_keys.YEAR
         for each in (other, leader)[:unreachable]:
-            world.network.cut |= {(wrong.name, each.name), (each.name, wrong.name)}
+            stage.cut_link(wrong, each)
         wrong = await stories_keys.on(stage, wrong)
         await trio.sleep(random.uniform(1, 15))
         stage.heal()
