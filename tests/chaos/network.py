@@ -15,7 +15,16 @@ from tests.package.hosts import Hosts
 PREFIX = "198.51.100."
 _BRIDGE = "br1"
 _INTERFACE = "client0"
-_CONFIGURATION = "[Match]\nName={}\n[Network]\nAddress={}/24\nLinkLocalAddressing=no\n"
+_CONFIGURATION = """\
+[Match]
+Name={}
+[Link]
+# Otherwise, a host that boots without this link waits two minutes for network-online.target.
+RequiredForOnline=no
+[Network]
+Address={}/24
+LinkLocalAddressing=no
+"""
 
 
 class ClientNetwork:
