@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-model lock clean
+.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -43,6 +43,8 @@ help:
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
 	@echo '             MINUTES=, SUITE=trixie'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
+	@echo 'make test-disks   replicated disks with DRBD in QEMU (as root); SUITE=trixie, ONLY=, FAULTS=,'
+	@echo '             SEED=, MINUTES='
 	@echo 'make test-model   checks the models of commit promises and of sessions with spin; some minutes'
 	@echo 'make lock    pin the newest dependencies (network)'
 	@echo 'make clean   remove .venv and everything else that was generated'
@@ -166,6 +168,11 @@ test-chaos: deb $(VENV)/dev.stamp
 
 test-fence: deb $(VENV)/dev.stamp
 	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/fence
+
+test-disks: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.disks $(ONLY) \
+		$(call option,SUITE,suite) $(call option,FAULTS,faults) $(call option,SEED,seed) \
+		$(call option,MINUTES,minutes)
 
 bench-failover: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.failover \

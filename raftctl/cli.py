@@ -37,6 +37,7 @@ _COMMANDS = {
     "once": "raftctl.commands.once:once",
     "jobs": "raftctl.commands.jobs:jobs",
     "units": "raftctl.commands.units:units",
+    "disks": "raftctl.commands.disks:disks",
     "elect": "raftctl.commands.elect:elect",
     "log": "raftctl.commands.log:log",
     "snapshot": "raftctl.commands.snapshot:snapshot",

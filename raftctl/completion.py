@@ -12,7 +12,7 @@ import click
 from raftctl.failure import Failure
 from raftctl.session import Session
 from raftd.client.protocol import KV, LEASES, NODE
-from raftd.workloads.keys import JOBS, SERVICES
+from raftd.workloads.keys import DISKS, JOBS, SERVICES
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -63,6 +63,13 @@ def complete_jobs(
 ) -> list[CompletionItem]:
     """The jobs that have run."""
     return _completed(ctx, start, _jobs)
+
+
+def complete_disks(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Return the names of the replicated disks."""
+    return _completed(ctx, start, _disks)
 
 
 def complete_recorded_units(
@@ -144,6 +151,10 @@ def _locks(session: Session, _start: str) -> list[str]:
 
 def _jobs(session: Session, start: str) -> list[str]:
     return [key.removeprefix(JOBS) for key in _keys(session, JOBS + start)]
+
+
+def _disks(session: Session, start: str) -> list[str]:
+    return [key.removeprefix(DISKS) for key in _keys(session, DISKS + start)]
 
 
 def _recorded_units(session: Session, start: str) -> list[str]:

@@ -37,7 +37,7 @@ MEANINGS = {
     ExitCode.USAGE: "wrong command line, or there are several daemons to choose from",
     ExitCode.NO_DAEMON: "there is no daemon",
     ExitCode.NO_QUORUM: "no quorum, no leader, busy, or timed out; nothing was changed",
-    ExitCode.NOT_FOUND: "no such key, log entry, member, client, lock, job or service",
+    ExitCode.NOT_FOUND: "no such key, log entry, member, client, lock, job, service or disk",
     ExitCode.REFUSED: "refused: unsafe, or impossible at the moment",
     ExitCode.NOT_PERMITTED: "not permitted",
     ExitCode.COMPARE_FAILED: "compare failed: the key or lock was not as expected",

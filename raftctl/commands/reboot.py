@@ -66,7 +66,8 @@ def reboot(
     Hosts reboot one after the other. raftctl waits until it is the turn of this host, and refuses
     if the cluster could not write without it. Then it drains the host, as `raftctl drain` does, and
     reboots it. It also waits for dpkg, for jobs of `raftctl once` and shutdown inhibitors, and
-    while a unit of this host is held or has no working standby.
+    while a unit of this host is held or has no working standby, or while this host has the only
+    current copy of a replicated disk.
 
     The next host gets its turn when this one has caught up with the others, and all programs in
     /etc/raftd/healthy.d succeed. If that takes more than half an hour, `raftctl reboot` fails on

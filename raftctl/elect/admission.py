@@ -9,6 +9,7 @@ from raftctl.elect.files import Files
 from raftctl.elect.unit import (
     ADDRESS,
     AGENT,
+    DISK,
     TRIGGERS,
     check_loaded,
     elected_by,
@@ -70,7 +71,7 @@ def judge(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Ver
         lock: root
         for root, theirs in others.items()
         for each in theirs
-        if each.starts and each.role != "mount"
+        if each.starts and (each.role != "mount" or each.name.startswith(DISK))
         for lock in lock_names(each.name)
     }
     shared = {

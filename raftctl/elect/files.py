@@ -34,11 +34,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from raftctl.elect.unit import AGENT, TRIGGERS, address_of, elected_by
+from raftctl.elect.unit import AGENT, DISK, TRIGGERS, address_of, elected_by
 from raftctl.elect.unit_set import ALIAS, NEEDS_A_PATH, Member
 from raftctl.fence.files import FenceFiles
 from raftctl.margins import Margins
-from raftctl.plain_files import names_in, numbers_in, overwrite, remove, text_of
+from raftctl.plain_files import DRBD_MAJOR, mounts, names_in, numbers_in, overwrite, remove, text_of
 
 TOP = ""
 """All paths begin with this."""
@@ -179,6 +179,10 @@ class Files(FenceFiles):
     def other_sets(self) -> dict[str, list[Member]]:
         return {name: self.members(name) for name in sorted(self.elected() - {self._name})}
 
+    def sets_with(self, unit: str) -> list[str]:
+        """Return the elected units of this host whose sets contain `unit`."""
+        return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
+
     def save(self, members: Sequence[Member], others: dict[str, list[Member]]) -> bool:
         """Returns False, and saves nothing, if `others` are no longer the other sets."""
         former, self._addresses = self._addresses, _addresses_in(members)
@@ -235,6 +239,20 @@ class Files(FenceFiles):
             return False
         real = [os.path.realpath(each) for each in paths]
         return not any(each.startswith(unknown) or os.path.exists(each) for each in real)
+
+    def disk(self, unit: str) -> tuple[str, str]:
+        """Return the state of the copy behind raftd-disk@NAME (see raftd.workloads.disks), and a
+        description. The replica daemon writes both on one line."""
+        name = unit.removeprefix(DISK).removesuffix(".service")
+        state, _, text = text_of(f"{self._top}/run/raftd-disk/{name}.state").strip().partition(" ")
+        if not state or not self.invocation(f"raftd-replica@{name}.service"):
+            return "unknown", f"the replica daemon raftd-replica@{name} is not running"
+        return state, text
+
+    def drbd_mounts(self) -> list[str]:
+        """Return the directories on which a DRBD device is mounted."""
+        found = mounts() if os.path.exists(f"{self._top}/proc/drbd") else []
+        return [path for device, path in found if device.startswith(f"{DRBD_MAJOR}:")]
 
     def rivals(self, ip: str) -> list[str]:
         """The MAC addresses of other devices with a floating address: see raftctl.address.main."""

@@ -267,10 +267,11 @@ class Host:
                 os.close(file)
         return ""
 
-    def remove_address(self, unit: str, group: str) -> None:
-        """Without systemd. An address would outlive its process if that were only killed."""
+    def remove_address(self, unit: str, group: str) -> bool:
+        """Remove an address without systemd, and return whether it is gone. An address would
+        outlive its process if that were only killed."""
         _signal(self.processes(group), signal.SIGTERM)  # or it would add the address again
-        address_program()(["remove", unescaped(unit.removeprefix(ADDRESS))])
+        return address_program()(["remove", unescaped(unit.removeprefix(ADDRESS))]) == 0
 
 
 def _signal(pids: Sequence[int], number: int) -> None:

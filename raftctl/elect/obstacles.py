@@ -18,7 +18,7 @@ from raftctl.elect.host import Host
 from raftctl.elect.queue import Queue
 from raftctl.elect.runner import Runner
 from raftctl.elect.systemctl import Systemctl, Wait
-from raftctl.elect.unit import TRIGGERS, ip_of, unescaped
+from raftctl.elect.unit import DISK, TRIGGERS, ip_of, unescaped
 from raftctl.elect.unit_set import Graph, side_triggers
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -40,6 +40,7 @@ _OTHER_FILES = (
 )
 """A service with one of these does not find its programs where the agent looks."""
 _PACKAGED = ("/usr/bin/", "/usr/sbin/", "/usr/lib", "/bin/", "/sbin/", "/lib/")
+_DRBD = ("dev-drbd", "drbd@", "drbd-promote@")
 _VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
 
 
@@ -64,6 +65,10 @@ class Obstacles:
         self._missing: list[str] = []
         self._addresses: list[str] = []
         """The units of the addresses whose links are watched."""
+        self._plain_mounts: list[str] = []
+        """The required mounts, except those of replicated disks."""
+        self.foreign_disks: set[str] = set()
+        """The units through which the set uses DRBD resources that raftd does not manage."""
         self.forget()
 
     def forget(self) -> None:
@@ -84,6 +89,7 @@ class Obstacles:
         members = self._members or {}
         taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
         vetoes = [*taken, NO_KEEPER] if fences and not self._files.has_keeper() else taken
+        vetoes = [*vetoes, *(text for state, text in self._copies() if state != "current")]
         self.veto = next(iter(vetoes), "")
         advice = "a floating address must be one that no host has"
         self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None
@@ -94,6 +100,17 @@ class Obstacles:
         """Return why this host cannot have each address of the set at the moment."""
         return tuple(filter(None, map(self._host.link_problem, self._addresses)))
 
+    def _copies(self) -> list[tuple[str, str]]:
+        return [self._files.disk(each) for each in self._runner.units if each.startswith(DISK)]
+
+    def is_failure_excused(self) -> bool:
+        """Return whether a link or a replicated disk explains a failure of the set. Both are
+        watched on a standby, so the failure need not count against this host."""
+        disks = [unit for name, unit in self._runner.units.items() if name.startswith(DISK)]
+        is_refused = any(each.state == "failed" for each in disks)
+        is_stale = any(state != "current" for state, _ in self._copies())
+        return is_refused or is_stale or bool(self.look_at_links())
+
     @property
     def in_files(self) -> tuple[str, ...]:
         """Those that `look_at_files` has found. A holder only reports them."""
@@ -101,7 +118,11 @@ class Obstacles:
 
     @property
     def failure(self) -> str:
-        """How a service of the set has failed for want of its program. Its trigger stays active."""
+        """Describe a failure that leaves the set active: its disk has failed, so that DRBD uses
+        the peer's, or a triggered service lacks its program."""
+        for state, text in self._copies():
+            if state == "failed":
+                return f"has failed ({text})"
         failed = {name for name, unit in self._runner.units.items() if unit.state == "failed"}
         lacking = [each for each in self._missing if failed.intersection(self._programs[each])]
         return f"has failed ({lacking[0]} is missing)" if lacking else ""
@@ -113,6 +134,9 @@ class Obstacles:
             self._look_at = self._host.now() + LOOK_S
             programs = sorted(self._programs)
             self._missing = [each for each in programs if self._files.lacks(each, self._elsewhere)]
+            # A mount by label or UUID reveals its device only while it is mounted.
+            for path in self._files.drbd_mounts() if self._plain_mounts else ():
+                self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
 
     def _read_units(self, wait: Wait) -> None:
         """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
@@ -139,6 +163,9 @@ class Obstacles:
         self._unloadable = [
             unloadable(name, load) for name, load in loads.items() if load != "loaded"
         ]
+        plain = [n for n in needed if not any(e.startswith(DISK) for e in graph[n].requires)]
+        self._plain_mounts = [each for each in plain if each.endswith(".mount")]
+        self.foreign_disks = {n for n in plain if any(e.startswith(_DRBD) for e in graph[n].pulls)}
         self._addresses = _unprepared_addresses(graph, started)
         self._programs, self._generation, self._look_at = programs, generation, 0.0
 

@@ -78,6 +78,7 @@ class Reporting:
             failure=failure,
             unprotected=runner.foreign.problems,
             kills_slices=True,
+            foreign_disks=tuple(sorted(obstacles.foreign_disks)),
         )
         if (place.lease, report) == self._published:
             return

@@ -44,8 +44,8 @@ class Service:
         """When a unit was last seen to start or stop, or the check had not passed."""
         self._up_since: float | None = None
         self._is_recorded = False
-        self._lacked_link = False
-        """An address had no link when the start began, or when the set failed."""
+        self._is_excused = False
+        """A link or a replicated disk was unavailable during the start, or when the set failed."""
         self._awaits_turn = False
         """The set should move, but another agent of this host is moving its set."""
         self._crashes = Crashes(agent.crash_limit, agent.host)
@@ -139,14 +139,14 @@ class Service:
         self._standing = agent.standing
         if Status.of(self._standing) is not Status.RUNS:
             self._host.tell(f"starts {self._name}")
-        self._lacked_link = bool(agent.obstacles.look_at_links())
+        self._is_excused = bool(agent.obstacles.look_at_links())
         agent.runner.start(self._tick)
         if (check := agent.service_check) is not None:
             check.reset()
         while not (self._serves() and self._was_up):
             self._pause()
         self._up_since = self._host.now()
-        agent.fitness.is_broken = self._lacked_link = False
+        agent.fitness.is_broken = self._is_excused = False
         agent.obstacles.forget()
         return Event.UP
 
@@ -178,7 +178,7 @@ class Service:
         is_new = self._agent.watch(self._tick, asks=bool(check and check.failure))
         self._crashes.poll([each.name for each in runner.members], runner.invocations)
         if (failure := runner.failure(was_up=self._was_up)) is not None:
-            self._lacked_link |= bool(self._agent.obstacles.look_at_links())
+            self._is_excused |= self._agent.obstacles.is_failure_excused()
             if not self._was_up and (cause := runner.failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
@@ -216,7 +216,7 @@ class Service:
         fitness, now = self._agent.fitness, self._host.now()
         fitness.is_offered = False
         if why.event in FAILURES:
-            if self._lacked_link or self._agent.obstacles.look_at_links():
+            if self._is_excused or self._agent.obstacles.is_failure_excused():
                 fitness.rest(why.reason, now)
             else:
                 fitness.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)

@@ -10,6 +10,7 @@ from raftd.workloads.services import agent_of
 
 ADDRESS = "raftd-address@"
 AGENT = "raftd-elect@"
+DISK = "raftd-disk@"
 TRIGGERS = (".socket", ".timer", ".path")
 _PULLS = ("Requires", "BindsTo", "Wants", "Upholds")
 _PULLED_BY = ("RequiredBy", "BoundBy", "WantedBy", "UpheldBy")

@@ -5,7 +5,8 @@
     address    a floating address that a member starts, directly or through other services
     trigger    a socket, timer or path that starts a member
     triggered  a service that a trigger in the set starts
-    mount      a member needs it, and nothing else does that runs, starts at boot or is elected
+    mount      a member needs it, and nothing else does that runs, starts at boot or is elected.
+               The mount of a replicated disk always belongs to the set, with its raftd-disk@
 
 Other dependencies are not in the set. They may run on every host.
 """
@@ -15,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from raftctl.elect.unit import ADDRESS, AGENT, TRIGGERS, Unit, address_of
+from raftctl.elect.unit import ADDRESS, AGENT, DISK, TRIGGERS, Unit, address_of
 
 ALIAS = "Alias="
 """Among the hints, this and a name is the key for the units that have that alias."""
@@ -134,7 +135,7 @@ def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str])
     found = {}
     for name in sorted(graph.units.keys() - roles.keys()):
         unit = graph[name]
-        if unit.id != name or name.startswith(_NEVER) or name.endswith(_MOUNTS):
+        if unit.id != name or name.startswith(_NEVER) or _is_storage(name):
             continue
         is_pulled = name in pulled
         is_there = unit.load == "loaded" or not unit.has_ended
@@ -161,6 +162,15 @@ def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | Non
     return "triggered" if any_member(unit.triggered_by) else None
 
 
+def _is_storage(name: str) -> bool:
+    return name.endswith(_MOUNTS) or name.startswith(DISK)
+
+
+def _is_replicated(unit: Unit) -> bool:
+    """Return whether the unit must stop here before another host can use its disk."""
+    return any(each.startswith(DISK) for each in (unit.id, *unit.requires))
+
+
 def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
     """Those that the members need, and that the host does not mount at boot."""
     mounts: set[str] = set()
@@ -168,12 +178,16 @@ def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
     while found:  # a mount needs the one above it
         units = [graph[name] for name in found]
         near = {each for unit in units for each in unit.pulls + unit.parts + unit.triggered_by}
-        near = {each for each in near - mounts if each.endswith(_MOUNTS)}
+        near = {each for each in near - mounts if _is_storage(each)}
         near = {each for each in near if not each.startswith(_NEVER + _KERNEL_MOUNTS)}
         graph.load(near)
         # Without a file, systemd could not mount it again.
         found = {each for each in near if graph[each].path and graph[each].load == "loaded"}
-        found = {each for each in found if not graph.starts_at_boot(each, members)}
+        found = {
+            each
+            for each in found
+            if _is_replicated(graph[each]) or not graph.starts_at_boot(each, members)
+        }
         mounts |= found
     return mounts
 
@@ -184,6 +198,8 @@ def _mounts(
     mounts = needed_mounts(graph, members)
 
     def is_shared(name: str) -> bool:
+        if _is_replicated(graph[name]):
+            return False
         users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
         return any(each in others or not (fences or graph[each].has_ended) for each in users)
 

@@ -62,6 +62,8 @@ class Report(NamedTuple):
     """Why a container or another foreign workload of the set could outlive the lock."""
     kills_slices: bool = False
     """False for an agent of raftd 0.3, which stops the slices of its set but does not kill them."""
+    foreign_disks: tuple[str, ...] = ()
+    """The units through which the set uses DRBD resources that raftd does not manage."""
 
     @property
     def is_busy(self) -> bool:
@@ -90,6 +92,7 @@ def decode(value: str | bytes) -> Report:
         units=tuple(map(str, found.units)),
         obstacles=tuple(map(str, found.obstacles)),
         unprotected=tuple(map(str, found.unprotected)),
+        foreign_disks=tuple(map(str, found.foreign_disks)),
         conflicts=tuple((str(address), str(mac)) for address, mac in pairs),
     )
 

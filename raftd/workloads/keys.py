@@ -25,6 +25,10 @@ BOOTS = "raftd/boots/"
 ETCD_MEMBERS = "raftd/etcd/members/"
 ETCD_PORTS = "raftd/etcd/ports/"
 
+# The name of a replicated disk follows these.
+DISKS = "raftd/disks/"
+REPLICAS = "raftd/replicas/"
+
 JOBS = "raftd/jobs/"
 CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"

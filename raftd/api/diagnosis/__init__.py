@@ -1,4 +1,4 @@
-"""The findings about services, jobs and reboots. raftd.workloads has the rules.
+"""The findings about services, disks, jobs and reboots. raftd.workloads has the rules.
 
-`reading` fetches the records. `services` and `rules` put what is wrong into words.
+`reading` fetches the records. `services`, `disks` and `rules` put what is wrong into words.
 """

@@ -1,4 +1,4 @@
-"""`Reading.workloads`: the services, jobs and reboot that raftctl has recorded under raftd/.
+"""`Reading.workloads`: the services, disks, jobs and reboot that raftctl has recorded under raftd/.
 
 It reads only this node's state, so it needs no quorum.
 """
@@ -14,6 +14,7 @@ from raftd.api.store import Store
 from raftd.state_machine.kv.queries import Event, Item
 from raftd.workloads import agents, jobs, keys, reboots, services
 from raftd.workloads.condition import Service
+from raftd.workloads.disks import Disk, decode_all
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.reboots import Turn
 from raftd.workloads.services import Candidate, Move
@@ -34,6 +35,7 @@ class Workloads(NamedTuple):
     turn: Turn | None
     damaged: list[str]
     """Keys of jobs or of the reboot whose values make no sense."""
+    disks: dict[str, Disk]
 
 
 class Reading:
@@ -52,7 +54,14 @@ class Reading:
         """The times of `failovers` cost a query for each unit. Raises CallFailed."""
         self._boots = await self._below(keys.BOOTS)
         units, runs = await self._units(failovers=failovers), await self._jobs()
-        return Workloads(units, runs, self._boots, await self._turn(), self._damaged)
+        turn, disks = await self._turn(), await self._disks()
+        return Workloads(units, runs, self._boots, turn, self._damaged, disks)
+
+    async def _disks(self) -> dict[str, Disk]:
+        if not (records := await self._below(keys.DISKS)):
+            return {}
+        both = (records, await self._below(keys.REPLICAS))
+        return decode_all(*({key: _text(item.value) for key, item in e.items()} for e in both))
 
     async def _units(self, *, failovers: bool) -> dict[str, Service]:
         moves = await self._below(keys.SERVICES)

@@ -1,4 +1,4 @@
-"""`findings`: what is wrong with the services, the jobs and the turn to reboot."""
+"""`findings`: what is wrong with the services, the disks, the jobs and the turn to reboot."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
-from raftd.api.diagnosis import services
+from raftd.api.diagnosis import disks, services
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.admin.reports import ClusterStatus
@@ -20,6 +20,8 @@ from raftd.workloads.keys import JOBS, REBOOT
 
 def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:
     """`own_ms` is the time by this node's clock."""
+    for name, disk in workloads.disks.items():  # first, because they explain an outage best
+        yield from disks.findings(name, disk, workloads.units, status)
     for unit, service in workloads.units.items():
         yield from services.findings(unit, service, status, own_ms)
     now_ms = services.agreed_ms(status, own_ms)

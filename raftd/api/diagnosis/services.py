@@ -43,6 +43,7 @@ def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) ->
         yield words.down(condition)
     if service.is_held:
         yield words.held()
+    yield from words.foreign_disks()
     if condition in _DOWN or condition is Condition.PART:
         return
     if condition is Condition.SLOW:
@@ -71,7 +72,7 @@ class _Words:
         self._name = quote(unit)
         self._agent = quote(agent_of(unit))
         self._journal = f"journalctl -e -u {self._name}"
-        self._answering = {each.name for each in status.members if each.reachable}
+        self._answering = status.responding
         self._standbys = [each for each in service.standbys if each.node in self._answering]
 
     @property
@@ -176,6 +177,15 @@ class _Words:
             )
             command = f"systemctl reload {self._agent}"
             yield finding("service-unprotected", self._unit, cause, command, old[0])
+
+    def foreign_disks(self) -> Iterator[Finding]:
+        for each in self._service.candidates:
+            if units := self._service.report(each).foreign_disks:
+                cause = (
+                    f"uses a DRBD resource that raftd does not manage ({', '.join(units)}), so a"
+                    " failover can lose acknowledged writes. See disks.md in raftd's manual"
+                )
+                yield finding("replica-setup", self._unit, cause, "drbdadm dump all", each.node)
 
     def of_the_files(self) -> Iterator[Finding]:
         holder, report = self._holder, self._service.report

@@ -46,6 +46,8 @@ HELP = {
     "unit_holder": "1 for the member that has the lock of the service.",
     "unit_standbys": "Other hosts that wait to run the service, and on which it has not failed.",
     "unit_failover_timestamp_seconds": "Unix time of the last move, or 0 if that was planned.",
+    "replica_current": "Whether the member's copy of the replicated disk is known to be current.",
+    "replica_resync_ratio": "Progress of the running resync to the member's copy, from 0 to 1.",
     "jobs": "Jobs that have run at least once.",
     "job_last_start_timestamp_seconds": "Unix time at which the last run of the job began.",
     "job_period_seconds": "How often the job should run.",

@@ -132,6 +132,13 @@ def _add_workloads(
         samples.add("unit_running", is_running, unit=unit)
         samples.add("unit_standbys", len(waiting), unit=unit)
         samples.add("unit_failover_timestamp_seconds", service.failover_ms / 1000, unit=unit)
+    for name, stored in workloads.disks.items():
+        disk = stored.seen_by(status.cluster_id, status.responding)
+        for host in disk.record.hosts:
+            samples.add("replica_current", disk.is_current(host), disk=name, member=host)
+        for host, report in disk.reports.items():
+            if report.percent >= 0 and not report.view.is_good:
+                samples.add("replica_resync_ratio", report.percent / 100, disk=name, member=host)
     samples.add("jobs", len(workloads.jobs))
     for job, run in workloads.jobs.items():  # the label "job" is Prometheus' own
         samples.add("job_last_start_timestamp_seconds", run.started_ms / 1000, name=job)

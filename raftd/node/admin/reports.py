@@ -163,6 +163,10 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     grace_ms: int = 0
     """by how much a restart or a change of voters could delay a failover that began now"""
 
+    @property
+    def responding(self) -> set[str]:
+        return {each.name for each in self.members if each.reachable}
+
 
 class QuorumReport(msgspec.Struct, frozen=True):
     """The voters before or after a change of the members."""

@@ -1,0 +1,14 @@
+"""Replicated disks: DRBD 8.4 copies the blocks, and raftd decides which copy may be used.
+
+The rules are in raftd.workloads.disk_rules. This package applies them on one host.
+
+    main       the program for DRBD's handlers, raftd-disk@ and raftd-replica@
+    replica    the replica daemon: attaches, reconnects, reports, and ends freezes
+    release    kills the users of a disk, and unmounts or abandons it
+    store      reads and writes the record
+    copy       this host's settings and runtime files, and DRBD's state
+    drbd       DRBD's commands, metadata and resource file
+    directory  the mount point: its unit, and the import of its files
+    adding     `raftctl disks add`
+    choosing   `raftctl disks use`, `discard` and `remove`
+"""

@@ -1,0 +1,111 @@
+"""`findings`: what is wrong with one replicated disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from shlex import join, quote
+
+from raftd.findings import Finding, finding
+from raftd.node.admin.reports import ClusterStatus
+from raftd.workloads import disks
+from raftd.workloads.condition import Service
+from raftd.workloads.disks import Disk
+
+
+def findings(
+    name: str, disk: Disk, units: Mapping[str, Service], status: ClusterStatus
+) -> Iterator[Finding]:
+    """Only the first finding with each code is shown, so the most urgent one comes first."""
+    disk = disk.seen_by(status.cluster_id, status.responding)
+    hosts = disk.record.hosts
+    users = [
+        unit
+        for unit, service in units.items()
+        if any(disks.unit_of(name) in each.units for each in service.reports.values())
+    ]
+    yield from _setup(name, disk, status)
+    if not users:
+        cause = (
+            f"no elected service uses this disk. Add RequiresMountsFor={disk.record.directory} to"
+            " the service, and enable or reload its agent"
+        )
+        yield finding("replica-setup", name, cause, "raftctl units")
+    if any(map(disk.is_current, hosts)):
+        yield from _redundancy(name, disk, status.node)
+        return
+    cause, command, host = _outage(name, disk)
+    is_needed = disk.listing(status.node).me
+    yield finding("replica-stale", name, cause, command, host, blocks=is_needed)
+    for unit in users:
+        if not units[unit].says_it_runs and not units[unit].is_held:
+            yield finding("service-down", unit, f"runs nowhere: {cause}", command, host)
+
+
+def _add(name: str, disk: Disk, device: str = "DEVICE") -> str:
+    return join(["raftctl", "disks", "add", name, device, disk.record.directory])
+
+
+def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
+    for host in disk.record.hosts:
+        if disk.state(host) == disks.ABSENT:
+            yield finding("replica-setup", name, f"{host} has no copy", _add(name, disk), host)
+        elif host not in disk.reports and host in status.responding:
+            cause = f"the replica daemon on {host} is not running"
+            command = f"systemctl enable --now {quote(f'raftd-replica@{name}')}"
+            yield finding("replica-setup", name, cause, command, host)
+    for host, report in disk.reports.items():
+        if report.problem:
+            cause = f"writes are not protected on {host}: {report.problem}"
+            yield finding("replica-setup", name, cause, _add(name, disk, report.device), host)
+    if len(disk.reports) == 2:
+        (first, one), (second, other) = disk.reports.items()
+        for owner, own, theirs in zip(disk.record.owners, one.ids, other.ids, strict=False):
+            if own != theirs:
+                cause = (
+                    f"the {owner} owns files on this disk, but its id is {own} on {first} and"
+                    f" {theirs} on {second}. Give it the same id on both hosts"
+                )
+                kind, _, account = owner.partition(" ")
+                command = join(["getent", "passwd" if kind == "user" else "group", account])
+                yield finding("replica-setup", name, cause, command, second)
+
+
+def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:
+    """Report why a disk with a current copy does not have two copies that are in sync."""
+    other, good = sorted(disk.record.hosts, key=disk.is_current)
+    state, command = disk.state(other), "raftctl disks"
+    if state == disks.CURRENT:
+        if not all(each.view.is_peer_good for each in disk.reports.values()):
+            cause = f"replication between {other} and {good} (port {disk.record.port}) is down"
+            yield finding("replica-stale", name, cause, command, blocks=node in {other, good})
+        return
+    cause = f"only {good} is known to have current data; the copy on {other} {disk.describe(other)}"
+    if state == disks.DIVERGED:
+        command = f"raftctl disks discard {quote(name)}"
+        why = f"split-brain: {other} has writes that the current copy on {good} lacks"
+        yield finding("replica-diverged", name, why, command, other)
+    elif state in {disks.FAILED, disks.ABSENT}:
+        command = _add(name, disk)
+    elif state == disks.STALE:
+        command = "journalctl -e -k -g drbd"
+    host = None if state in {disks.UNKNOWN, disks.SYNCING} else other
+    yield finding("replica-stale", name, cause, command, host, blocks=node == good)
+
+
+def _outage(name: str, disk: Disk) -> tuple[str, str, str | None]:
+    """Return the cause, the next command and its host for a disk without a current copy. The
+    command is never one that loses data."""
+    hosts, use = disk.record.hosts, f"raftctl disks use {quote(name)}"
+    if {disk.state(each) for each in hosts} <= {disks.BLANK, disks.ABSENT}:
+        return f"{name} is blank. Initialize it on the host with the data", f"{use} --mkfs", None
+    listed = [each for each in hosts if disk.listing(each).me]
+    cause = f"no responding host is known to have all writes to {name}"
+    if len(listed) == 1:
+        cause = f"only {listed[0]} is recorded as having all writes to {name}"
+    cause += "".join(f"; the copy on {each} {disk.describe(each)}" for each in hosts)
+    if any(disk.state(each) == disks.SYNCING for each in hosts):
+        return f"{cause}. Wait for the resync", "raftctl disks", None
+    cause += ". Bring both hosts, their devices and the replication link back"
+    if usable := [host for host, report in disk.reports.items() if report.view.has_data]:
+        cause += f". If that is impossible, `{use}` on {' or '.join(usable)} accepts the data loss"
+    return cause, "raftctl disks", None
