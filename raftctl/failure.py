@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NoReturn
 
 from raftctl.exit_codes import ExitCode
 from raftctl.text import cut, readable
@@ -25,6 +25,10 @@ class Failure(Exception):
 
 class ReaderGone(Exception):
     """The reader of standard output has closed it."""
+
+
+def refuse(sentence: str) -> NoReturn:
+    raise Failure(sentence, ExitCode.REFUSED)
 
 
 def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:

@@ -9,6 +9,7 @@ The rules are in raftd.workloads.disk_rules. This package applies them on one ho
     copy       this host's settings and runtime files, and DRBD's state
     drbd       DRBD's commands, metadata and resource file
     directory  the mount point: its unit, and the import of its files
+    devices    the checks of a backing device
     adding     `raftctl disks add`
     choosing   `raftctl disks use`, `discard` and `remove`
 """

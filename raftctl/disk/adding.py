@@ -10,29 +10,24 @@ import secrets
 import socket
 from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from raftctl import discovery
 from raftctl.disk import copy as copies
 from raftctl.disk import directory, drbd
 from raftctl.disk.copy import Copy
+from raftctl.disk.devices import ID_PREFIX, check_blank_device, check_device
 from raftctl.disk.drbd import HEADER, Drbd, run
 from raftctl.disk.store import Store, survey
-from raftctl.elect.processes import users_of
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, refuse
 from raftctl.plain_files import text_of
-from raftd.quantities import size
 from raftd.workloads import disk_rules as rules
-from raftd.workloads.disks import Disk, Record, Report
+from raftd.workloads.disks import Disk, Record
 
 _FIRST_MINOR, _FIRST_PORT = 100, 7800
 """Resources that are set up manually usually have lower numbers."""
-_OURS = b"raft".hex().upper()
-"""The id of each disk begins with this, which identifies raftd's own metadata."""
-_NO_ID = "0" * 16
-_SMALLEST_BYTES = 16 << 20
 
 
 class Request(NamedTuple):
@@ -44,12 +39,17 @@ class Request(NamedTuple):
     port: int | None = None
 
 
-def refuse(sentence: str) -> NoReturn:
-    raise Failure(sentence, ExitCode.REFUSED)
-
-
 def add(store: Store, request: Request) -> Copy:
     """Set up the copy, and return it. The caller holds the disk's lock. Raises Failure."""
+    try:
+        return _add(store, request)
+    except Failure as failure:
+        if failure.code != ExitCode.COMPARE_FAILED:
+            raise
+    return _add(store, request)  # A deployment tool runs the command on both hosts at once.
+
+
+def _add(store: Store, request: Request) -> Copy:
     name, session = store.name, store.session
     stored, before = store.read(), copies.find(name)
     others, status = survey(session)
@@ -72,18 +72,18 @@ def add(store: Store, request: Request) -> Copy:
     disk = Disk(stored or record, reports, store.cluster)
     if set(disk.record.hosts) != set(record.hosts):
         _check_new_peer(copy, disk)
-    found_id = _check_device(copy, before, resources)
+    found_id = check_device(copy, before, resources)
     if not found_id:
-        _check_blank_device(copy, disk)
+        check_blank_device(copy, disk)
     if stored is None:  # Existing data needs the same confirmation as after a restore.
         record = record._replace(
-            id=found_id or _OURS + secrets.token_hex(4).upper(),
+            id=found_id or ID_PREFIX + secrets.token_hex(4).upper(),
             secret=secrets.token_hex(16),
             cluster="" if found_id else store.cluster,
         )
     if set(record.current) - set(record.hosts):
         store.write_current(record, node)
-    elif record != stored or not reports:
+    elif record != stored:
         store.write(record)
     copy = copy._replace(record=record)
     _install(copy, before, is_blank=not found_id)
@@ -196,67 +196,6 @@ def _check_new_peer(copy: Copy, disk: Disk) -> None:
             f"{former} may have newer data than this host: if {former} is lost, run"
             f" `raftctl disks use {copy.name}` here first"
         )
-
-
-def _check_device(copy: Copy, before: Copy | None, resources: str) -> str:
-    """Return the id in the device's metadata, or an empty string if the device is blank."""
-    device, view, real = copy.device, copy.look(), os.path.realpath(copy.device)
-    if before is not None and view.disk != rules.DISKLESS:
-        if real != os.path.realpath(before.device):
-            refuse(
-                f"{copy.name} is working on {before.device}: to replace that device, run"
-                f" `raftctl disks remove {copy.name}` first"
-            )
-        return before.record.id
-    if view.primary:
-        refuse(f"{copy.name} is in use on this host: move or stop its service first")
-    if real in map(os.path.realpath, re.findall(r'disk\s+"?(/[^\s";]+)', resources)):
-        refuse(f"{device} belongs to another DRBD resource: choose another device")
-    exclusive_size(device)
-    found = Drbd(copy).disk_id()
-    if found.startswith(_OURS) and copy.record.id in {"", found}:
-        return found
-    signatures = set(run("wipefs", "--noheadings", "--output=TYPE", device).split())
-    # An interrupted `add` may have left metadata without an id. drbdadm always writes one.
-    if found == _NO_ID and Drbd(copy).is_blank():
-        signatures.discard("drbd")
-    elif found:
-        signatures.add("drbd")
-    if signatures:
-        refuse(
-            f"{device} contains data ({', '.join(sorted(signatures))}): choose an empty device, or"
-            f" erase this one with `wipefs --all {device}` if you no longer need its data"
-        )
-    return ""
-
-
-def exclusive_size(device: str) -> int:
-    """Return the size of a block device in bytes. Raises Failure if anything is using it."""
-    if not Path(device).is_block_device():
-        raise Failure(f"{device} is not a block device: `lsblk` lists them", ExitCode.USAGE)
-    # O_EXCL detects only mounts and other exclusive users. udev opens devices briefly.
-    if users := [each for each in users_of(os.path.realpath(device)) if "udev" not in each]:
-        refuse(f"{device} is in use by {', '.join(users)}: choose an unused device")
-    try:
-        with os.fdopen(os.open(device, os.O_RDONLY | os.O_EXCL), "rb") as file:
-            return file.seek(0, os.SEEK_END)
-    except OSError as error:
-        refuse(f"{device} is mounted, in use or broken ({error.strerror}): choose an unused device")
-
-
-def _check_blank_device(copy: Copy, disk: Disk) -> None:
-    """DRBD declares any peer of a blank device up to date, so the peer must really be current."""
-    listing, peer = disk.listing(copy.node), disk.reports.get(copy.peer, Report())
-    may_be_newer = disk.record.id and (listing.me or not listing.exists)
-    if may_be_newer and not disk.is_current(copy.peer):
-        refuse(
-            f"the previous device of this host may have the only current copy of {copy.name}: if"
-            f" that device is lost, run `raftctl disks use {copy.name}` on {copy.peer} first"
-        )
-    needed = peer.size_bytes if peer.view.has_data else _SMALLEST_BYTES
-    needed += needed // 32768 + 36 * 1024  # DRBD's bitmap and activity log
-    if exclusive_size(copy.device) < needed:
-        refuse(f"{copy.device} is too small: use a device with at least {size(needed)}")
 
 
 def _install(copy: Copy, before: Copy | None, *, is_blank: bool) -> None:

@@ -12,13 +12,12 @@ from contextlib import suppress
 
 from raftctl.disk import copy as copies
 from raftctl.disk import directory, release
-from raftctl.disk.adding import refuse
 from raftctl.disk.copy import Copy
 from raftctl.disk.drbd import Drbd, run
 from raftctl.disk.store import Store, survey
 from raftctl.elect.files import Files
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, refuse
 from raftctl.plain_files import remove as remove_file
 from raftctl.units import moment
 from raftd.client.protocol import KV
@@ -37,14 +36,14 @@ def create(store: Store, copy: Copy, lock: int) -> str:
     interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
     name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
     not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
-    record = store.read_for(copy)
     if copy.look().link == rules.DOWN:
         drbd.up()
     if not copy.look().has_data and not _connects(copy):
         refuse(
             f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
-            f" and allow TCP port {record.port} between the hosts"
+            f" and allow TCP port {copy.record.port} between the hosts"
         )
+    record = store.read_for(copy)
     if not (view := copy.look()).disk == view.peer_disk == rules.INCONSISTENT:
         refuse(not_blank)
     directory.check_unused(path)
@@ -95,7 +94,7 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
         refuse(f"{peer} has the current copy of {name}: restore the replication link, and wait")
     if theirs and theirs.view.has_data and (theirs.view.primary or listing.peer > listing.me):
         refuse(f"{peer} has a newer copy of {name}: run this command there")
-    if listing.peer and members.get(peer) and theirs is None:
+    if listing.peer and peer in record.copies and members.get(peer) and theirs is None:
         refuse(
             f"{peer} is running, and may have the current copy: start raftd-replica@{name} there."
             f" If its copy is lost, run `raftctl disks remove {name}` there"

@@ -134,7 +134,8 @@ def decode_record(value: str | bytes) -> Record | None:
     """Parse a record. Return None if it is invalid, which counts as a missing record."""
     found = Record(**fields(Record()._asdict(), value))
     words = (*found.hosts, *found.addresses, *found.copies, *found.owners, *found.current)
-    if not found.id or not all(isinstance(each, str) for each in words):
+    is_plain = found.id.isalnum() and found.secret.isalnum()  # Both are passed to DRBD.
+    if not is_plain or not all(isinstance(each, str) for each in words):
         return None
     return found if len(set(found.hosts)) == len(found.hosts) == len(found.addresses) == 2 else None
 

@@ -51,8 +51,8 @@ def import_grow_remove(lab, a, b):
     lab.both(f"truncate -s 32M /root/loop; modprobe loop; losetup {_LOOP} /root/loop")
     lab.both(lambda each: each.sh(f"useradd -u {2000 + each.number} -N shopper"))
     a.sh("install -d -m 2750 -o shopper /srv/a-b; echo kept >/srv/a-b/.file")
-    a.sh(f"raftctl disks add a-b {_LOOP} /srv/a-b --peer {b.name}")
-    b.sh(f"raftctl disks add a-b {_LOOP} /srv/a-b")
+    peers = {a: b.name, b: a.name}
+    lab.both(lambda each: each.sh(f"raftctl disks add a-b {_LOOP} /srv/a-b --peer {peers[each]}"))
     use = "raftctl disks use a-b --mkfs"
     a.sh("head -c 40M /dev/zero >/srv/a-b/large")
     assert "No space left" in a.sh(use, 1)
@@ -71,6 +71,8 @@ def import_grow_remove(lab, a, b):
     b.sh("head -c 40M /dev/zero >/srv/a-b/large; sync")
     assert "is in use" in b.sh("raftctl disks remove a-b --yes", 6)
     b.sh("systemctl stop /srv/a-b; drbdsetup wait-sync 101")
+    needs = "-p Requires=raftd-disk@a-b.service -p After=raftd-disk@a-b.service"
+    b.sh(f'systemd-run --wait {needs} e2fsck -fp "$(drbdadm sh-dev a-b)"')
     assert "add --yes" in a.sh("raftctl disks remove a-b", 6)
     for each in (a, b):
         lab.await_state(each, "current", "a-b")
@@ -87,15 +89,17 @@ def replace_disk(lab, a, b):
     lab.await_state(b, "failed")
     b.sh("systemctl stop raftd-replica@log")
     b.set_disk("running")
-    b.sh(f"dd if=/dev/zero of={MAIN} bs=1M count=64 conv=fsync; cp {_COMMON} /root/common")
-    b.sh(f"sed -i 's/disk {{/& c-max-rate 1M;/' {_COMMON}; {ADD}")
+    b.sh(f"dd if=/dev/zero of={MAIN} bs=1M count=64 conv=fsync")
+    lab.both(f"sed -i.old 's/disk {{/& c-max-rate 1M;/' {_COMMON}")
+    a.sh("drbdadm adjust log")
+    b.sh(ADD)
     until(lambda: lab.copy(b).get("resync_percent"), "the progress is shown")
     assert "raftd_replica_resync_ratio{" in lab.ctl("metrics")
     a.cut("raft", "drbd")
     lab.await_finding("service-down", f"only {a.name} is recorded")
     assert "no usable data" in b.sh("raftctl disks use log --yes", 6)
     assert_unusable(b)
-    b.sh(f"cp /root/common {_COMMON}; drbdadm adjust log; sync")
+    lab.both(f"mv {_COMMON}.old {_COMMON}; drbdadm adjust log; sync")
 
 
 @scenario
@@ -129,9 +133,9 @@ def replace_server(lab, a, b):
     lab.install_writer(b)
     former, b.name = b.name, f"new-{b.name}"
     lab.ctl(f"--timeout 30 members remove {former} --force")
-    output = lab.ctl(f"--timeout 30 members add {b.name} 192.0.2.{b.number}")
-    note(output)
-    b.sh(next(each for each in output.splitlines() if "raftd join" in each))
+    text = a.sh(f"raftctl members add {b.name} tcp://192.0.2.{b.number}:7001 2>/dev/null")
+    timing = "" if "heartbeat_interval" in text else b.sh("head -2 /root/all/node3.toml")
+    b.write(f"/etc/raftd/{b.name}.toml", f"{timing}\n{text}")
     b.sh(f"systemctl enable --now raftd@{b.name}")
     assert f"--peer {b.name}" in b.sh(ADD, 6)
     a.sh(f"{ADD} --peer {b.name} --peer-address 198.51.100.{b.number}")

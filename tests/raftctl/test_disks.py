@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.disk import adding, choosing, directory
+from raftctl.disk import choosing, devices, directory
 from raftctl.disk import copy as copies
 from raftctl.disk.main import main
 from raftctl.disk.replica import Replica
@@ -108,7 +108,7 @@ def test_use_refuses_if_the_peer_returns_during_the_confirmation(host):
 def test_a_blank_device_cannot_confirm_a_peer_that_may_be_stale(host):
     reports = {"node2": disks.Report(ALONE._replace(disk=rules.CONSISTENT))}
     with pytest.raises(Failure, match="may have the only current copy"):
-        adding._check_blank_device(host.copy, disks.Disk(RECORD, reports, CLUSTER))
+        devices.check_blank_device(host.copy, disks.Disk(RECORD, reports, CLUSTER))
 
 
 def test_the_original_files_are_moved_aside_once_and_overwrite_nothing(host, tmp_path):
