@@ -12,6 +12,7 @@ from raftd.config.metrics import CHECKS, Metrics
 from raftd.config.settings import Wrong
 from raftd.metrics.port import Port
 from raftd.state_machine.kv.locks import key_of
+from raftd.workloads import disks
 from raftd.workloads.keys import UNITS
 from raftd.workloads.status import Status
 from tests.api.conftest import free_mib  # noqa: F401
@@ -19,6 +20,7 @@ from tests.etcd.virtual import served
 from tests.http.wire import Server
 from tests.metrics.reading import parse
 from tests.node.cluster import Held
+from tests.raftctl.disk_host import RECORD
 from tests.system.node import REPOSITORY
 
 pytestmark = pytest.mark.usefixtures("free_mib")
@@ -70,6 +72,8 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
                 f"raftd/jobs/{job}",
                 '{"run": "a", "every_ms": 60000, "started_ms": 1, "result": "secret"}',
             )
+        await etcd.host.put("raftd/disks/shop", disks.encode(RECORD._replace(hosts=("n1", "n2"))))
+        await etcd.host.put("raftd/replicas/shop/n1", disks.encode(disks.Report(percent=41)))
         _, text = await scraper.get("/metrics?x=1")
     assert re.findall(r"# TYPE raftd_(\w+)", text) == [*HELP]
     assert "secret" not in text

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+import trio
+
 from raftd.api.access import Caller
 from raftd.api.locks import Locks
 from raftd.api.store import Store
@@ -52,14 +54,12 @@ class Reading:
 
     async def workloads(self, *, failovers: bool) -> Workloads:
         """The times of `failovers` cost a query for each unit. Raises CallFailed."""
-        self._boots = await self._below(keys.BOOTS)
+        self._boots, records = await self._below_each(keys.BOOTS, keys.DISKS)
         units, runs = await self._units(failovers=failovers), await self._jobs()
-        turn, disks = await self._turn(), await self._disks()
+        turn, disks = await self._turn(), await self._disks(records) if records else {}
         return Workloads(units, runs, self._boots, turn, self._damaged, disks)
 
-    async def _disks(self) -> dict[str, Disk]:
-        if not (records := await self._below(keys.DISKS)):
-            return {}
+    async def _disks(self, records: Mapping[str, Item]) -> dict[str, Disk]:
         both = (records, await self._below(keys.REPLICAS))
         return decode_all(*({key: _text(item.value) for key, item in e.items()} for e in both))
 
@@ -154,6 +154,21 @@ class Reading:
             timeout=self._timeout,
         )
         return found.events
+
+    async def _below_each(self, *prefixes: str) -> list[dict[str, Item]]:
+        """Read concurrently, so that the queries wait for a thread only once."""
+        found: dict[str, dict[str, Item]] = {}
+
+        async def read(prefix: str) -> None:
+            found[prefix] = await self._below(prefix)
+
+        try:
+            async with trio.open_nursery() as nursery:
+                for each in prefixes:
+                    nursery.start_soon(read, each)
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None
+        return [found[each] for each in prefixes]
 
     async def _below(self, prefix: str) -> dict[str, Item]:
         found: dict[str, Item] = {}
