@@ -70,7 +70,7 @@ def import_grow_remove(lab, a, b):
     b.sh('drbdadm resize a-b; resize2fs "$(drbdadm sh-dev a-b)"')
     b.sh("head -c 40M /dev/zero >/srv/a-b/large; sync")
     assert "is in use" in b.sh("raftctl disks remove a-b --yes", 6)
-    b.sh("systemctl stop /srv/a-b; drbdsetup wait-sync 101")
+    b.sh("systemctl stop raftd-disk@a-b; drbdsetup wait-sync 101")
     needs = "-p Requires=raftd-disk@a-b.service -p After=raftd-disk@a-b.service"
     b.sh(f'systemd-run --wait {needs} e2fsck -fp "$(drbdadm sh-dev a-b)"')
     assert "add --yes" in a.sh("raftctl disks remove a-b", 6)
