@@ -46,7 +46,7 @@ def add(store: Store, request: Request) -> Copy:
     except Failure as failure:
         if failure.code != ExitCode.COMPARE_FAILED:
             raise
-    return _add(store, request)  # A deployment tool runs the command on both hosts at once.
+    return _add(store, request)  # The peer may have run the same command concurrently.
 
 
 def _add(store: Store, request: Request) -> Copy:
