@@ -126,6 +126,7 @@ def host(tmp_path):
         patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
         patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
         patch.setattr(directory, "users_of", lambda _: [])
+        patch.setattr(directory, "owners", lambda _: ())
         patch.setattr(choosing, "CONNECT_S", 0)
         clock = SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep)
         patch.setattr("raftctl.disk.main.time", clock)
