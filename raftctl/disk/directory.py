@@ -15,7 +15,7 @@ from raftctl.disk.copy import Copy
 from raftctl.disk.drbd import HEADER, PROGRAM, run
 from raftctl.elect.processes import users_of
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, refuse
 from raftctl.plain_files import mounts, names_in
 from raftd.workloads.disks import unit_of
 
@@ -54,7 +54,7 @@ def check_unused(path: str) -> None:
         reason = f"is in use by {', '.join(users)}: stop the service, and leave the directory"
     else:
         return
-    raise Failure(f"{path} {reason}", ExitCode.REFUSED)
+    refuse(f"{path} {reason}")
 
 
 def write_unit(copy: Copy) -> None:

@@ -13,8 +13,7 @@ from contextlib import suppress
 
 from raftctl.disk import copy as copies
 from raftctl.disk.copy import Copy
-from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, refuse
 from raftctl.plain_files import text_of
 
 PROGRAM = "/usr/lib/raftd/disk"
@@ -74,10 +73,9 @@ def load_module() -> None:
     if not text_of(copies.STATUS):
         run("modprobe", "drbd")
     if not (version := text_of(copies.STATUS).partition(" (")[0]).startswith("version: 8.4."):
-        raise Failure(
+        refuse(
             f"raftd supports only DRBD 8.4, but this kernel has DRBD {version}: use the module of"
-            " Debian's standard kernel",
-            ExitCode.REFUSED,
+            " Debian's standard kernel"
         )
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from raftctl.disk.copy import Copy
 from raftctl.encoding import from_wire, wire
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, refuse
 from raftctl.keys import below
 from raftctl.session import Session
 from raftd.client.protocol import KV, NODE
@@ -64,10 +64,9 @@ class Store:
         """Read the record that applies to `copy`."""
         record = self.read() or copy.record
         if record.id != copy.record.id or copy.node not in record.hosts:
-            raise Failure(
+            refuse(
                 f"the copy on this host no longer belongs to the disk {copy.name}:"
-                f" run `raftctl disks remove {copy.name}` here",
-                ExitCode.REFUSED,
+                f" run `raftctl disks remove {copy.name}` here"
             )
         return record
 
