@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -13,7 +14,7 @@ from raftctl import ttl
 from raftctl.commands.drain import drain, undrain
 from raftctl.commands.status import fetch
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftctl.failure import Failure, ReaderGone
 from raftctl.options import Command
 from raftctl.reboot import turns, window
 from raftctl.reboot.steps import Later, Steps
@@ -115,6 +116,8 @@ def say_event(session: Session, event: str, sentence: str) -> None:
         session.printer.json({"event": event, "message": sentence})
     elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
         session.printer.lines([clean(sentence)])
+    with suppress(ReaderGone, Failure):  # An output error must not cancel the reboot.
+        session.printer.flush()
 
 
 def wait_for_turn(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from binascii import a2b_base64
 from collections.abc import Callable
 from typing import Any
@@ -176,6 +177,15 @@ def test_a_host_that_is_not_well_after_the_reboot_keeps_the_turn(
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, [])
     assert "node1: the disk is full" in result.err
+
+
+@pytest.mark.parametrize("output", [(), ("-o", "json")])
+def test_a_pipe_receives_the_reason_during_the_wait(cluster, raftctl, output):
+    cluster.has_turn("node2")
+    received = []
+    cluster.later = lambda: received.append(sys.stdout.bytes.getvalue())
+    raftctl("reboot", "--wait", "10", *output)
+    assert b"node2 has the turn" in received[0]
 
 
 def test_a_host_that_was_drained_before_stays_drained(cluster: Cluster, raftctl: Raftctl) -> None:
