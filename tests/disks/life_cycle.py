@@ -70,6 +70,7 @@ def import_grow_remove(lab, a, b):
     b.sh('drbdadm resize a-b; resize2fs "$(drbdadm sh-dev a-b)"')
     b.sh("head -c 40M /dev/zero >/srv/a-b/large; sync")
     assert "is in use" in b.sh("raftctl disks remove a-b --yes", 6)
+    b.sh("mkdir -m 700 /srv/a-b/lost+found")  # e2fsck would count its creation as a repair.
     b.sh("systemctl stop raftd-disk@a-b; drbdsetup wait-sync 101")
     needs = "-p Requires=raftd-disk@a-b.service -p After=raftd-disk@a-b.service"
     b.sh(f'systemd-run --wait {needs} e2fsck -fp "$(drbdadm sh-dev a-b)"')
@@ -100,6 +101,31 @@ def replace_disk(lab, a, b):
     assert "no usable data" in b.sh("raftctl disks use log --yes", 6)
     assert_unusable(b)
     lab.both(f"mv {_COMMON}.old {_COMMON}; drbdadm adjust log; sync")
+
+
+@scenario
+def rolling_reboot(lab, a, b):
+    """Both hosts ask to reboot. The primary waits until the standby has returned and resynced."""
+    read_id = "cat /proc/sys/kernel/random/boot_id"
+    ids = {each: each.sh(read_id) for each in (a, b)}
+
+    def has_rebooted(guest):
+        return guest.succeeds(f"test $({read_id}) != {ids[guest]}")
+
+    lab.both("systemctl enable raftd-reboot.timer")
+    b.sh("systemd-run raftctl --timeout 20 reboot")
+    lab.await_finding("replica-stale")
+    b.cut("drbd")
+    a.sh("systemd-run -u waiting raftctl --timeout 20 reboot")
+    until(lambda: has_rebooted(b), "the standby has rebooted")
+    is_waiting = f"journalctl -b -u waiting | grep 'only {a.name} is known to have'"
+    until(lambda: a.succeeds(is_waiting), "the primary waits for the resync")
+    lab.await_write(a)
+    b.heal()
+    lab.await_write(b)
+    until(lambda: has_rebooted(a), "the primary has rebooted")
+    lab.settle()
+    lab.both("systemctl disable --now raftd-reboot.timer; sync")
 
 
 @scenario

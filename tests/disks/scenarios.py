@@ -195,6 +195,24 @@ def frozen_shutdown(lab, a, b):
 
 
 @scenario
+def fenced(lab, a, b):
+    """With `fence = true`, a partitioned primary is either released or reset, and rejoins."""
+    file, restart = "/etc/raftd/units/writer.toml", "systemctl restart raftd-elect@writer"
+    lab.both("systemctl enable --now raftd-fence@softdog; mkdir -p /etc/raftd/units")
+    for each in (b, a):
+        each.sh(f"echo 'fence = true' >{file}; sync; {restart}")
+    a, b = lab.settle()
+    a.sh(": >/run/not-reset")
+    freeze(a)
+    lab.await_write(b)
+    lab.restore()
+    note(f"  {a.name} was {'released' if a.succeeds('rm /run/not-reset') else 'reset'}")
+    lab.settle()
+    for each in (a, b):
+        each.sh(f"rm {file}; {restart}; systemctl disable --now raftd-fence@softdog; sync")
+
+
+@scenario
 def restored(lab, a, b):
     """A backup that lists both hosts is restored while one of them is stale."""
     backup = lab.directory / "backup"
