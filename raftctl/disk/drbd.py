@@ -72,7 +72,8 @@ def load_module() -> None:
     """Load the kernel module. Raises Failure unless it is DRBD 8.4."""
     if not text_of(copies.STATUS):
         run("modprobe", "drbd")
-    if not (version := text_of(copies.STATUS).partition(" (")[0]).startswith("version: 8.4."):
+    version = text_of(copies.STATUS).partition(" (")[0].removeprefix("version: ")
+    if not version.startswith("8.4."):
         refuse(
             f"raftd supports only DRBD 8.4, but this kernel has DRBD {version}: use the module of"
             " Debian's standard kernel"

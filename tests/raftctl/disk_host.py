@@ -41,8 +41,12 @@ class DiskHost:
         self.top, self.now = top, 1000.0
         self.items, self.revision = {}, 0
         self.has_quorum = True
+        self.is_peer_running = False
+        """Whether node2 responds even if it has no report."""
         self.before_call = lambda method: None
         self.commands, self.jobs = [], ""
+        self.outputs = {}
+        """The output of each program whose command line contains the key."""
         self.copy = copies.Copy("shop", "node1", "/none", "/dev/x", 100, "srv-shop.mount", RECORD)
 
     def arrange(self, view, current=BOTH, peer=None):
@@ -78,7 +82,8 @@ class DiskHost:
         self.before_call(method := method.rpartition(".")[2])
         if method == "GetStatus":
             status = canned.healthy()
-            status["members"][1]["reachable"] = "raftd/replicas/shop/node2" in self.items
+            has_report = "raftd/replicas/shop/node2" in self.items
+            status["members"][1]["reachable"] = has_report or self.is_peer_running
             return {"status": status | {"node": "node1"}}
         if not self.has_quorum:
             raise Failure("there is no quorum", ExitCode.NO_QUORUM)
@@ -97,9 +102,11 @@ class DiskHost:
         self.commands.append(line := " ".join(words))
         if words[1] in {"primary", "secondary"}:
             self.show(self.copy.look()._replace(primary=words[1] == "primary"))
+        if "write-dev-uuid" in words:
+            self.outputs["read-dev-uuid"] = words[-1]
         handlers = "".join(f'"{drbd.PROGRAM} {each} shop"' for each in drbd._HANDLERS)
         outputs = {"dump": handlers, "list-jobs": self.jobs, "read-dev-uuid": RECORD.id}
-        outputs["get-gi"] = drbd._JUST_CREATED
+        outputs |= {"get-gi": drbd._JUST_CREATED, "escape": self.copy.mount, **self.outputs}
         output = next((text for word, text in outputs.items() if word in line), "")
         return SimpleNamespace(returncode=0, communicate=lambda timeout: (output, ""))
 
