@@ -18,6 +18,7 @@ from raftd.workloads.disk_rules import View
 from tests.raftctl import canned
 
 BOTH = ("node1", "node2")
+ME, PEER = ("node1",), ("node2",)
 KEY = "raftd/disks/shop"
 CLUSTER = canned.healthy()["cluster_id"]
 RECORD = disks.Record(
@@ -44,10 +45,15 @@ class DiskHost:
         self.is_peer_running = False
         """Whether node2 responds even if it has no report."""
         self.before_call = lambda method: None
-        self.commands, self.jobs = [], ""
-        self.outputs = {}
-        """The output of each program whose command line contains the key."""
+        self.commands = []
         self.copy = copies.Copy("shop", "node1", "/none", "/dev/x", 100, "srv-shop.mount", RECORD)
+        self.outputs = {
+            "dump": "".join(f'"{drbd.PROGRAM} {each} shop"' for each in drbd._HANDLERS),
+            "read-dev-uuid": RECORD.id,
+            "get-gi": drbd._JUST_CREATED,
+            "escape": self.copy.mount,
+        }
+        """The output of each program whose command line contains the key."""
 
     def arrange(self, view, current=BOTH, peer=None):
         """`current` is None after a restore. `peer` is node2's view, or None if it is down."""
@@ -104,10 +110,7 @@ class DiskHost:
             self.show(self.copy.look()._replace(primary=words[1] == "primary"))
         if "write-dev-uuid" in words:
             self.outputs["read-dev-uuid"] = words[-1]
-        handlers = "".join(f'"{drbd.PROGRAM} {each} shop"' for each in drbd._HANDLERS)
-        outputs = {"dump": handlers, "list-jobs": self.jobs, "read-dev-uuid": RECORD.id}
-        outputs |= {"get-gi": drbd._JUST_CREATED, "escape": self.copy.mount, **self.outputs}
-        output = next((text for word, text in outputs.items() if word in line), "")
+        output = next((text for word, text in self.outputs.items() if word in line), "")
         return SimpleNamespace(returncode=0, communicate=lambda timeout: (output, ""))
 
     def ran(self, text):

@@ -14,10 +14,9 @@ from raftctl.disk import adding, devices, directory
 from raftctl.elect.files import Files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
-from tests.raftctl.disk_host import ALONE, BOTH, IN_SYNC, KEY, RECORD, host
+from tests.raftctl.disk_host import ALONE, BOTH, IN_SYNC, KEY, PEER, RECORD, host
 
 __all__ = ["host"]
-PEER = ("node2",)
 ADD = "add shop {} /srv/shop --peer node2"
 DISKLESS = ALONE._replace(disk=rules.DISKLESS)
 BLANK = ALONE._replace(disk=rules.INCONSISTENT)

@@ -21,13 +21,14 @@ from tests.raftctl.disk_host import (
     FROZEN,
     IN_SYNC,
     KEY,
+    ME,
+    PEER,
     RECORD,
     host,
     random_view,
 )
 
 __all__ = ["host"]
-ME, PEER = ("node1",), ("node2",)
 
 
 def test_the_list_shows_the_progress_of_a_resync(raftctl, host):
@@ -169,7 +170,7 @@ def test_a_freeze_without_a_quorum_lasts_until_the_disk_must_stop(host):
     host.has_quorum = False
     run_replica(host, 30)
     assert not host.ran("drbd")
-    host.jobs = "41 raftd-disk@shop.service stop waiting"
+    host.outputs["list-jobs"] = "41 raftd-disk@shop.service stop waiting"
     run_replica(host, 6)
     steps = [each.split()[:2][-1] for each in host.commands if "systemctl" not in each]
     assert steps == ["kill", "disconnect", "detach", "resume-io"]
