@@ -1,1 +1,1 @@
-"""One file for each group of commands. Each is imported only when it is asked for."""
+"""The commands of raftctl, one module for each command group. Modules are imported on demand."""

@@ -1,4 +1,4 @@
-"""`raftctl clients`: who may use the etcd port, and for which keys."""
+"""`raftctl clients`: manages the credentials and access rights of etcd clients."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ def add(
 
 
 def _read_password(name: str) -> str:
-    """One line, without its end. The node checks its length."""
+    """Read a one-line password from a prompt or standard input. The node checks its length."""
     if sys.stdin is not None and sys.stdin.isatty():
         prompt = f"Password for {name} (it is not shown)"
         text: str = click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True)
@@ -170,7 +170,7 @@ def _read_password(name: str) -> str:
 
 
 def _password_warnings(password: str) -> list[str]:
-    """Whitespace at either end is usually an accident of copying or of a script."""
+    """Warn about leading or trailing whitespace, which is usually a copying or scripting error."""
     warning = (
         "the password begins or ends with whitespace, which clients must send too; if that is not"
         " intended, set the password again"
@@ -254,7 +254,7 @@ def _rights(client: dict[str, Any]) -> str:
 
 
 def _as_json(client: dict[str, Any]) -> dict[str, Any]:
-    """Like keys, prefixes are text if they are UTF-8."""
+    """Return a client as JSON. Like keys, prefixes are text if they are UTF-8, and else base64."""
     found = dict(client)
     for verb in ("read", "write"):
         try:

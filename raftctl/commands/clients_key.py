@@ -1,4 +1,4 @@
-"""`raftctl clients key`: makes a client's key in the way that members make theirs."""
+"""`raftctl clients key`: generates a client's key the same way that members generate theirs."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def key(session: Session, /, name: str) -> None:
 
 
 def _create(*files: tuple[str, int, str]) -> None:
-    """All or none. Raises Failure."""
+    """Create all of the files, given as (path, mode, text), or none of them. Raises Failure."""
     with ExitStack() as undo:
         for path, mode, text in files:
             try:

@@ -1,4 +1,4 @@
-"""`raftctl doctor`: every finding, with its cause and the next command."""
+"""`raftctl doctor`: lists every finding with its cause and a suggested command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from raftctl.answers import Finding, Status
 
 _OF_UNITS = {"service-down", "service-no-standby", "standby-broken"}
-"""The daemon may not read the journal, so this command adds it to these findings."""
+"""Findings to which this command appends journal lines, because the daemon cannot read them."""
 _INCOMPLETE = "The state of services and jobs is unknown. Run raftctl doctor on another host."
 _EXAMPLES = """
 raftctl doctor

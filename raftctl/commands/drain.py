@@ -1,5 +1,5 @@
-"""`raftctl drain` and `raftctl undrain`: keep a member away from leadership and from units, for
-maintenance."""
+"""`raftctl drain` and `raftctl undrain`: move leadership and services off a node, and allow them
+back."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def drain(session: Session, name: str | None, force: bool) -> None:
     everything. `raftctl status` shows it as drained.
     """
     before: dict[str, list[Candidate]] = {}
-    with suppress(Failure):  # a unit can have left by the time the node answers
+    with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
     who = _call(session, "Drain", name, {"force": True} if force else {})
     if not session.json:
@@ -60,11 +60,13 @@ def drain(session: Session, name: str | None, force: bool) -> None:
 def _move_units(
     session: Session, who: str, before: dict[str, list[Candidate]]
 ) -> list[tuple[str, Candidate]]:
-    """Wait until other nodes have taken over the units that the node `who` has. Returns the units,
-    and who has them now."""
+    """Wait until other nodes have taken over the services of the node `who`.
+
+    Return each of these services with its current holder.
+    """
     if not survey.units(session, stale=True):
-        return []  # without a quorum, a cluster that runs no units can be drained, too
-    # The node writes this key too, but a moment later, and not if its version is older.
+        return []  # a cluster without elected services can be drained even without a quorum
+    # The node also writes this key, but slightly later, and older releases do not write it.
     key = {"key": _key(who), "value": "", "timeout_ms": session.timeout_ms}
     session.call(f"{KV}.Put", key, changes=True)
     queues = [*before.items(), *Survey(session).units.items()]
@@ -74,7 +76,7 @@ def _move_units(
         now = [(unit, found.units[unit][0]) for unit in had if unit in found.units]
         for unit, each in now:
             if not found.stays(unit) if each.node == who else each.status is Status.WAITS:
-                return None  # it still moves
+                return None  # the switchover is still in progress
         return now
 
     return survey.until(session, holders, who, had)

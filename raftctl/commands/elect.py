@@ -1,4 +1,4 @@
-"""`raftctl elect`: what the service raftd-elect@UNIT runs."""
+"""`raftctl elect`: the entry point of the agent, raftd-elect@UNIT."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def elect(session: Session, unit: str, stops: bool, prepare: bool) -> None:
 
 
 def _check_set(name: str, *, saves: bool) -> None:
-    """Raises Failure if an agent would refuse it."""
+    """Validate the set and its settings. Raises Failure if an agent would reject them."""
     files = Files(name)
     graph, saved = Graph(ask, files.hints()), files.other_sets()
     verdict = judge(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)

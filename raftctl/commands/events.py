@@ -1,4 +1,4 @@
-"""`raftctl events`: changes of leader, moves of services, restarts and trouble with disks."""
+"""`raftctl events`: lists leader changes, service moves, restarts and disk problems."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class _Line(NamedTuple):
     outage: dict[str, Any] | None = None
 
     def is_after(self, time_ms: float) -> bool:
-        """An outage counts for as long as it lasts."""
+        """Return whether the event ended at or after `time_ms`. Only outages have a duration."""
         return self.time_ms + (self.outage["duration_ms"] if self.outage else 0) >= time_ms
 
 

@@ -1,4 +1,4 @@
-"""`raftctl explain`: why the leader changed, or why a service moved."""
+"""`raftctl explain`: reports why the leader changed, or why a service moved."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ raftctl explain 42        the election of term 42
 raftctl explain nginx     the last move of nginx.service
 """
 _OUTAGES = 10
-"""The text shows this many of the latest outages."""
+"""The maximum number of outages in the text output, which shows the most recent ones."""
 Facts = list[tuple[str, str | None]]
 
 

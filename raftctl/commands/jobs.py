@@ -1,4 +1,4 @@
-"""`raftctl jobs`: when and where the jobs of `raftctl once` have run."""
+"""`raftctl jobs`: shows when and where the jobs of `raftctl once` ran."""
 
 from __future__ import annotations
 
@@ -75,8 +75,11 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
 
 
 def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[str, Run]]:
-    """Only the newest run of a job can record its end. An older one without an end was lost if
-    the next one has repeated it."""
+    """Yield the runs, which are ordered newest first for each job, with `lost` filled in.
+
+    Only the newest run of a job can record its result. An older run without a result counts as lost
+    if the next run was a retry.
+    """
     newer: dict[str, Run] = {}
     for job, run in runs:
         if job in newer:
@@ -112,7 +115,7 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
 
 
 def _as_json(job: str, run: Run) -> dict[str, Any]:
-    """A run without `result` has not ended, or is `lost`."""
+    """Return a run as JSON. A run without `result` has not finished, or is `lost`."""
     found = {
         "job": job,
         "node": run.node,

@@ -21,7 +21,7 @@ from raftctl.text import document
 from raftd.client.protocol import KV
 
 _STEP = 10_000
-"""How many keys are deleted at a time."""
+"""The maximum number of keys that one request deletes."""
 _EXAMPLES = """
 raftctl kv put app/mode blue
 raftctl kv get app/mode
@@ -63,7 +63,7 @@ _LAZY = {
 
 class _Commands(Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The simplest come first."""
+        """Return the command names, with the basic commands first."""
         return sorted(super().list_commands(ctx), key=lambda name: name in _LAZY)
 
 
@@ -137,7 +137,7 @@ def put(
 def _write(
     session: Session, held: tuple[str, int] | None, parameters: dict[str, Any]
 ) -> dict[str, Any]:
-    """Returns the answer of Put, also if it has to be a transaction."""
+    """Write the key and return a Put response. With `held`, use a transaction that checks it."""
     if held is None:
         return session.call(f"{KV}.Put", parameters, changes=True)
     lock, token = held
@@ -295,7 +295,7 @@ def changed(
     more: Mapping[str, int] = MappingProxyType({}),
     words: str = "",
 ) -> None:
-    """`more` is added to the JSON, and `words` to the text."""
+    """Print the result of a write. `more` is added to the JSON, and `words` to the text."""
     if session.json:
         session.printer.json({"revision": revision, "existed": existed, **more})
     else:

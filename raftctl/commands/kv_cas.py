@@ -83,7 +83,7 @@ def cas(
 
 
 def _not_as_expected(found: list[Item]) -> str:
-    """`found` is the key, if it exists."""
+    """Return the error message for a failed comparison. `found` has the key, if it exists."""
     if not found:
         return "compare failed, nothing was changed: the key does not exist"
     value = cut(readable(encoding.from_wire(found[0]["value"])), 60, "...")

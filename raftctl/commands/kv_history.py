@@ -1,4 +1,4 @@
-"""`raftctl kv history` and `raftctl kv revert`: earlier versions of keys."""
+"""`raftctl kv history` and `raftctl kv revert`: show and restore earlier versions of keys."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def _reverted(session: Session, revision: int, *, changed: bool) -> None:
 
 
 def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[list[Event]]:
-    """The newest `count` changes, page by page."""
+    """Yield the newest `count` changes, one page at a time."""
     from raftd.client.paging import Past  # noqa: PLC0415 - the typed calls take long to load
 
     key = encoding.from_wire(parameters["key"])
@@ -148,7 +148,7 @@ def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[
 
 
 def _find(session: Session, key: str, revision: int | None = None) -> Item | None:
-    """The key as it is, or as it was after `revision`; None if it does not exist there."""
+    """Return the current item, or the item as of `revision`. Return None if it does not exist."""
     asked: dict[str, Any] = {"prefix": key, "limit": 1, "timeout_ms": session.timeout_ms}
     if revision is not None:
         asked["revision"] = revision
@@ -157,13 +157,13 @@ def _find(session: Session, key: str, revision: int | None = None) -> Item | Non
 
 
 def _replaced(session: Session, event: Event) -> Item | None:
-    """What the key was before; None if it did not exist, or that is no longer known."""
+    """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
     if event["version"] == 1:
         return None
     try:
         return _find(session, event["key"], event["revision"] - 1)
     except Failure as failure:
-        if failure.code is ExitCode.NOT_FOUND:  # the history before is gone
+        if failure.code is ExitCode.NOT_FOUND:  # the earlier history has been trimmed
             return None
         raise
 
@@ -202,7 +202,7 @@ def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) ->
 
 
 def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool) -> list[str]:
-    """The titles, and a line for each event. On a terminal, values are cut at its end."""
+    """Return the header and one line for each event. On a terminal, values are truncated to fit."""
     show = encoding.wire if base64 else readable
     rows = [
         [
@@ -230,7 +230,7 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
 
 
 def _differences(printer: Printer, event: Event, before: Item | None) -> list[str]:
-    """As diff(1) shows them."""
+    """Return the change of the value as the lines of a unified diff."""
     from difflib import unified_diff  # noqa: PLC0415 - rarely needed
 
     if before is None and event["version"] != 1:

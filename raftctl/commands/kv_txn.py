@@ -1,4 +1,4 @@
-"""`raftctl kv txn`: several comparisons, changes and reads at one revision."""
+"""`raftctl kv txn`: runs comparisons, writes and reads atomically, at one revision."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ A comparison has "key", "is" ("=", "!=", "<" or ">"), and one of "value",
 
 
 def _pairs(flag: str, metavar: str, text: str) -> Callable[[Any], Any]:
-    """An option that takes a key and something else, any number of times."""
+    """Return a repeatable option that takes a key and a second argument."""
     return click.option(
         flag, nargs=2, multiple=True, metavar=metavar, help=text, shell_complete=complete_keys
     )
@@ -145,7 +145,7 @@ def _number(option: str, text: str) -> int:
 
 
 def _in_words(compare: dict[str, Any]) -> str:
-    """What is not true."""
+    """Describe a comparison that was false."""
     key = f'"{readable(encoding.from_wire(compare["key"]))}"'
     subject = next(name for name in compare if name not in {"key", "is"})
     sign, operand = compare.get("is", "="), compare[subject]
@@ -163,7 +163,7 @@ def _in_words(compare: dict[str, Any]) -> str:
 
 
 def _show(session: Session, answer: dict[str, Any], *, base64: bool) -> None:
-    """Where something was changed, and the keys that were read."""
+    """Print the revision of the transaction and the keys that it read."""
     session.printer.lines([f"revision {answer['revision']}"])
     items = list(_items(answer))
     show(session, [items] if items else [], base64=base64)

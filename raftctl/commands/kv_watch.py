@@ -1,4 +1,4 @@
-"""`raftctl kv watch`: changes of keys as they happen."""
+"""`raftctl kv watch`: streams changes of keys."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def watch(
             if not command:
                 session.printer.flush()
     except KeyboardInterrupt:
-        return  # the normal way to end it
+        return  # the normal way to stop a watch
     except errors.NoAnswer as error:
         raise failure.of_no_answer(error, changes=False) from error
     except CallFailed as error:
@@ -87,8 +87,11 @@ def watch(
 
 
 def _after_trimming(key: bytes, change: Change, *, for_command: bool) -> tuple[Event, ...]:
-    """Say that changes are missing, and return the events with one before them that marks the gap.
-    A command would take that for an empty value, so it gets it only if no key exists."""
+    """Warn that changes are missing, and return the events, preceded by a marker for the gap.
+
+    A command would mistake the marker for an empty value, so it gets the marker only if no key
+    exists.
+    """
     click.echo(
         f"raftctl: the history was trimmed, so changes up to revision {change.revision} may be"
         " missing; going on with the keys that exist now",

@@ -1,4 +1,4 @@
-"""`raftctl leader`: shows the leader, and hands over leadership."""
+"""`raftctl leader`: shows the leader, and transfers leadership."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftctl locks`: who has a lock, and who waits for it."""
+"""`raftctl locks`: lists, checks and breaks locks."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ def _claims(session: Session, **parameters: str) -> list[Claim]:
 
 
 def _holders(session: Session, name: str) -> list[Claim]:
-    """Raises Failure if there is none."""
+    """Return the claims that hold the lock. Raises Failure if it is not held."""
     claims = _claims(session, lock=encoding.wire(encoding.argument(name, "NAME", base64=False)))
     if not claims:
         sentence = f'nobody has the lock "{name}": `raftctl locks` lists all locks'
@@ -144,7 +144,7 @@ def _row(claim: Claim) -> list[str]:
 
 
 def _as_json(claim: Claim) -> dict[str, Any]:
-    """Who waits has no token yet."""
+    """Return a claim as JSON. A waiter has no token yet."""
     found = {
         **encoding.fields("lock", encoding.from_wire(claim["lock"]), base64=False),
         "token": None if claim["before"] else claim["token"],

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _PAGE = 500
 _DEFAULT_COUNT = 10
 _HIDDEN = {"check"}
-"""Kinds of entries that tell most people nothing. A quiet cluster's log consists mainly of them."""
+"""Entry kinds that are hidden by default. They make up most of an idle cluster's log."""
 _SHOWN_BYTES = 4096
 _EXAMPLES = """
 raftctl log tail -n 20
@@ -78,7 +78,7 @@ def tail(
         for entries in _pages(session, lines, first, hidden):
             sink.show(entries)
         return ExitCode.OK
-    with suppress(KeyboardInterrupt):  # the normal way to end it
+    with suppress(KeyboardInterrupt):  # the normal way to stop following
         _follow(session, sink, lines, first, hidden)
     return ExitCode.OK
 
@@ -150,7 +150,7 @@ class _Lines:
 
 
 class _UnderHead:
-    """Prints the titles before the first entries, because these decide how wide the columns are."""
+    """Prints the header along with the first entries, which determine the column widths."""
 
     def __init__(self, printer: Printer, lines: EntryLines, below: _Sink) -> None:
         self._printer = printer
@@ -215,7 +215,7 @@ def _demand_held(info: LogInfo, index: int, last: int | None) -> None:
 def _pages(
     session: Session, lines: int | None, first: int | None, hidden: set[str]
 ) -> Iterator[list[Entry]]:
-    """The entries asked for, at most _PAGE at a time."""
+    """Yield the requested entries, at most _PAGE at a time."""
     held = _held(session)
     if first is not None:
         _demand_held(held, first, held["last_index"])
@@ -234,7 +234,7 @@ def _pages(
 
 
 def _start(session: Session, held: LogInfo, count: int, hidden: set[str]) -> int:
-    """The index from which there are `count` entries to show, or fewer if the log has fewer."""
+    """Return the index at which the last `count` visible entries start, or the log's first one."""
     start = held["last_index"] + 1
     size = min(_PAGE, 2 * count + 8)  # usually enough to need only one call
     while count > 0 and start > held["first_index"]:

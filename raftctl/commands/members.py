@@ -75,7 +75,7 @@ def _show(session: Session) -> None:
 
 
 def _changes(command: F) -> F:
-    """The options of all commands that change something."""
+    """Add the options that all membership changes share."""
     dry_run = click.option(
         "--dry-run", is_flag=True, help="Only show what would change. Ends with 6 if refused."
     )
@@ -216,7 +216,7 @@ members.add_command(members_keys.own_keys)
 
 
 def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-    """The method and its parameters. An address without a scheme asks for a token."""
+    """Return the method to call and its parameters. An address without a scheme gets a token."""
     given = {key: value for key, value in parameters.items() if value not in {None, False}}
     if action not in {"add", "replace"} or "://" in given["address"]:
         return "ChangeMembers", {"action": action, "name": name, **given}

@@ -1,4 +1,4 @@
-"""`raftctl members token`, `renew` and `own-keys`: for members that have their own keys."""
+"""`raftctl members token`, `renew` and `own-keys`: manage join tokens and per-member keys."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def token(session: Session, /, name: str) -> None:
 
 
 def say_token(session: Session, name: str, text: str) -> None:
-    """Only the token goes to standard output, so that a pipe can take it."""
+    """Print the token to standard output, for pipes, and the instructions to standard error."""
     how = f"within an hour, run `raftd join` on the host of {name} and paste this token:"
     print(clean(how), file=sys.stderr)
     session.printer.text(f"{clean(text)}\n")

@@ -1,7 +1,8 @@
-"""The elected units of a member that is about to be removed: `move_away` and `describe`.
+"""Moves elected services off a member that is about to be removed, and reports the result.
 
-Its agents cannot renew their leases after the removal. So their sets would be stopped only when the
-leases run out, and start elsewhere after that. Nothing here keeps a member from being removed.
+The member's agents cannot renew their leases after the removal. Without a switchover, their sets
+would stop only when the leases expire, and start elsewhere after that. No failure in this module
+prevents the removal.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
 
 PATIENCE_S = 30.0
-"""How long the moves may take, unless there is a --timeout."""
+"""How long to wait for the switchovers, unless --timeout is given."""
 
 Holders = dict[str, Candidate]
 
 
 def held_by(session: Session, node: str) -> Holders:
-    """The units whose lock the node has. It needs no quorum."""
+    """Return the services whose lock the node holds. This does not require a quorum."""
     with suppress(Failure):
         found = survey.units(session, stale=True)
         return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
@@ -36,7 +37,7 @@ def held_by(session: Session, node: str) -> Holders:
 
 
 def move_away(session: Session, node: str, units: Holders) -> Holders:
-    """Try to move these units of the node. Returns who has them afterwards."""
+    """Try to move these services off the node, and return their holders afterwards."""
     end = time.monotonic() + (session.timeout or PATIENCE_S)
     try:
         members = fetch(session)["members"]
@@ -49,12 +50,12 @@ def move_away(session: Session, node: str, units: Holders) -> Holders:
                 break
             time.sleep(survey.POLL_S)
     except Failure:
-        session.close()  # an answer may still be on its way
+        session.close()  # a response may still be in flight
     return units
 
 
 def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
-    """Ask for the moves that are possible, and return their units."""
+    """Request a switchover of each service that has an eligible standby. Return those services."""
     found, heirs = Survey(session), {}
     for unit, (holder, *_) in found.units.items():
         heir = found.next(unit)
@@ -75,7 +76,7 @@ def _moves(found: Survey, unit: str, node: str) -> bool:
 
 
 def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:
-    """One sentence for each unit that `node` has or had."""
+    """Return one sentence for each service that `node` holds or held."""
     return [clean(_sentence(*each, node, is_removed=is_removed)) for each in units.items()]
 
 

@@ -22,7 +22,7 @@ raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
 
 
 def fetch(session: Session) -> dict[str, Any]:
-    """The daemon's `metrics` and `status`."""
+    """Return the node's response to GetMetrics, which contains `metrics` and `status`."""
     timeout_ms = min(session.timeout_ms, _ASKING_AROUND_MS)
     return session.call(f"{NODE}.GetMetrics", {"timeout_ms": timeout_ms})
 

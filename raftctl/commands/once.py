@@ -155,7 +155,7 @@ def _warn(sentence: str) -> None:
 
 @contextmanager
 def _or_cannot_tell() -> Iterator[None]:
-    """Whatever goes wrong ends with 255."""
+    """Convert every error into exit status 255, which systemd treats as a failure, not a skip."""
     try:
         yield
     except click.exceptions.Exit:  # after --help
@@ -191,7 +191,7 @@ def _end(job: Job, run: str, result: str) -> None:
 
 
 def _result() -> str:
-    """How the service has ended: systemd.exec(5) describes these variables."""
+    """Return the service's result from the environment variables described in systemd.exec(5)."""
     names = ("SERVICE_RESULT", "EXIT_CODE", "EXIT_STATUS")
     result, code, status = (os.environ.get(name, "") for name in names)
     if result == "exit-code" and code == "exited" and status != "0":

@@ -1,4 +1,4 @@
-"""`raftctl reboot`: reboots this host when it is its turn."""
+"""`raftctl reboot`: reboots this host as part of a rolling reboot."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def wait_for_turn(
     seconds: int | None,
     pause_s: float = _PAUSE_S,
 ) -> str | None:
-    """Repeat `step` until it is this host's turn. Returns why it is not, after so many seconds."""
+    """Repeat `step` until it succeeds, and return None. After `seconds`, return why it has not."""
     end = None if seconds is None else host.monotonic() + seconds
     said = ""
     while True:

@@ -1,4 +1,4 @@
-"""`raftctl reload`: reads log levels and certificates again, without a restart."""
+"""`raftctl reload`: reloads log levels and certificates without a restart."""
 
 from __future__ import annotations
 

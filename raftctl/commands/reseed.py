@@ -1,4 +1,4 @@
-"""`raftctl reseed`: replaces the state of a node that differs from the others."""
+"""`raftctl reseed`: replaces the state of a node that has diverged from the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftctl state`: the key-value store as it was after an entry of the log."""
+"""`raftctl state`: shows or saves the key-value store as of a past log entry."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def state(
 
 
 def _pages(path: Path, prefix: bytes) -> Iterator[list[Item]]:
-    """The items in the order of their keys, one page at a time."""
+    """Yield the items in key order, one page at a time."""
     import sqlite3  # noqa: PLC0415 - costs more than the rest of the command
 
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"

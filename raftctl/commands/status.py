@@ -1,4 +1,4 @@
-"""`raftctl status`: shows whether the cluster can write, and how its members are."""
+"""`raftctl status`: shows the health of the cluster and its members."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftctl.answers import Status
 
 _ASKING_AROUND_MS = 1000
-"""How long the daemon may ask the other members. Those that have not answered by then are down."""
+"""How long the node waits for the other members. A member that takes longer counts as down."""
 _EXAMPLES = """
 raftctl status
 raftctl status --check      one line, for Nagios, Icinga or Checkmk
@@ -29,7 +29,7 @@ raftctl status -o json | jq -r '.must_not_stop[]'
 
 
 def fetch(session: Session) -> dict[str, Any]:
-    """The daemon's answer about the cluster, unchanged."""
+    """Return the cluster status exactly as the node reports it."""
     timeout_ms = min(session.timeout_ms, _ASKING_AROUND_MS)
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": timeout_ms})["status"]
     assert isinstance(status, dict)

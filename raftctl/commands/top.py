@@ -1,4 +1,4 @@
-"""`raftctl top`: one live screen with members, rates, latencies, units and findings."""
+"""`raftctl top`: a live dashboard of members, rates, latencies, services and findings."""
 
 from __future__ import annotations
 

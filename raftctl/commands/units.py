@@ -1,4 +1,4 @@
-"""`raftctl units`: which host runs a unit that must run only once, and how to move it."""
+"""`raftctl units`: lists elected services, and moves them between hosts."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from raftd.workloads.status import Status
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _NO_AGENT = "no agent"
 _ASKING_AROUND_MS = 500
-"""A member that is down delays the table by this long."""
+"""How long the node waits for other members. A member that is down delays the table this long."""
 _EXAMPLES = """
 raftctl units
 raftctl units show nginx
@@ -171,7 +171,7 @@ def move(session: Session, unit: str, member: str) -> None:
 
 
 def _check(session: Session, found: Survey, name: str, node: str) -> None:
-    """Raises Failure if the unit cannot move there."""
+    """Raise Failure if the service cannot move to `node`."""
     _check_movable(found, name)
     candidate = next((each for each in found.units[name] if each.node == node), None)
     if candidate is None:
@@ -205,13 +205,13 @@ def _check_movable(found: Survey, name: str) -> None:
 
 
 def _wait(session: Session, name: str, before: str, node: str) -> None:
-    """Return when the node runs the unit. Raises Failure if that will not happen."""
+    """Wait until `node` runs the service. Raises Failure if the switchover fails."""
 
     def runs(found: Survey) -> bool | None:
         holder = next(iter(found.units.get(name, ())), None)
         if holder is not None:
             _check_movable(found, name)
-        if holder is None or name in found.moves:  # the node that takes the unit deletes the wish
+        if holder is None or name in found.moves:  # the new holder deletes the move request
             return None
         if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
             return True if holder.status is Status.RUNS else None

@@ -1,4 +1,7 @@
-"""`raftctl units hold` and `raftctl units resume`. raftctl/elect/holds.py has the protocol."""
+"""`raftctl units hold` and `raftctl units resume`: enter and leave maintenance mode.
+
+raftctl/elect/holds.py describes the protocol.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +26,9 @@ from raftd.workloads.keys import HOLDS
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
 
 CONFIRM_S = 10.0
-"""How long the host has to confirm, unless there is a --timeout."""
+"""How long to wait for the holder's confirmation, unless --timeout is given."""
 _TTL_S = 60
-"""A request expires if this command is killed."""
+"""The TTL of a request's lease, so that the request expires if this command is killed."""
 
 
 @click.command(cls=Command, examples="raftctl units hold postgresql")
@@ -129,7 +132,7 @@ def _replace(session: Session, name: str, old: Hold | None, new: Hold | None) ->
 
 
 def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
-    """The hold when it is done or gone, or when the time is over."""
+    """Poll the hold until `is_done`, its deletion or the timeout, and return its last value."""
     end = time.monotonic() + (session.timeout or CONFIRM_S)
     while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
         time.sleep(survey.POLL_S)

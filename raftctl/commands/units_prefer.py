@@ -1,4 +1,7 @@
-"""`raftctl units prefer`: the order of the hosts for a unit. raftd.workloads.preferences ranks."""
+"""`raftctl units prefer`: sets the preferred hosts of a service, and automatic failback.
+
+raftd.workloads.preferences ranks the hosts.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +80,11 @@ def prefer(
 
 
 def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
-    """A unit of this host may have a preference before it is elected, for its first start."""
+    """Raise Failure if the service or one of the nodes is unknown.
+
+    A unit that is installed on this host is accepted before it is elected, so that the preference
+    applies to its first start.
+    """
     if name not in found.units and services.state(name, "LoadState") != "loaded":
         sentence = f"no host runs {name}, and this one does not have it: `raftctl units` lists all"
         raise Failure(sentence, ExitCode.NOT_FOUND)
@@ -88,7 +95,7 @@ def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -
 
 
 def suspend_return(session: Session, name: str, preference: Preference) -> None:
-    """Unless somebody has just set another preference. Raises Failure."""
+    """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
     key = f"{PREFERENCES}{name}"
     put = Put(key, preferences.encode(preference._replace(suspended=True)))
     do(session, calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
@@ -102,7 +109,7 @@ def in_words(preference: Preference) -> str:
 
 
 def command_for(name: str, preference: Preference) -> str:
-    """The command that sets this preference again."""
+    """Return the command that sets this preference again."""
     after = ttl.text(max(1, preference.return_after_ms // 1000))
     return f"raftctl units prefer {name} {' '.join(preference.nodes)} --return-after {after}"
 

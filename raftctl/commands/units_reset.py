@@ -50,8 +50,11 @@ def reset_failed(session: Session, unit: str, member: str | None) -> None:
 
 
 def _reset(session: Session, unit: str, host: Candidate) -> bool:
-    """Overwrite the host's entry. The other agents use the entry, whatever their release, and the
-    host's own agent takes it as the order to forget its failures."""
+    """Overwrite the host's queue entry, and return whether it was still unchanged.
+
+    The other agents use the entry regardless of their release. The host's own agent treats the new
+    value as an instruction to reset its failures.
+    """
     key = place_of(unit, host.lease)
     change = Txn([Compare(key, value=host.state)], [Put(key, Status.WAITS, lease=host.lease)])
     return survey.do(session, calls.txn(change)).succeeded

@@ -1,4 +1,4 @@
-"""`raftctl units show`: the set of an elected unit on this host, its settings and its last move."""
+"""`raftctl units show`: shows the set, the settings and the last move of an elected service."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def show(session: Session, unit: str) -> None:
 
 
 def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
-    """The set and its settings, and why an agent would refuse it. Raises Failure."""
+    """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
     files = Files(name)
     chosen = settings.load(name)
     fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
