@@ -31,10 +31,11 @@ _CA = "raftctl clients ca > ca.pem"
 )
 @click.pass_context
 def clients(ctx: click.Context) -> None:
-    """Show or change who may use the etcd port.
+    """Manage authentication and access rights of etcd clients.
 
-    At an https:// address, each client needs a certificate or a password, and rights. The list
-    holds for all nodes.
+    If the etcd port has an https:// address, each client needs a certificate or a password, and
+    access rights for its keys. The client list applies to all nodes. Without a subcommand, this
+    command lists the clients.
     """
     if ctx.invoked_subcommand is None:
         ctx.invoke(list_clients)
@@ -44,12 +45,14 @@ clients.add_command(key)
 
 
 @clients.command("list", examples="raftctl clients list -o json | jq -r 'select(.all) | .name'")
-@click.option("--stale", is_flag=True, help="Show this node's list. This needs no quorum.")
+@click.option(
+    "--stale", is_flag=True, help="Read this node's local copy. Does not require a quorum."
+)
 @pass_session
 def list_clients(session: Session, stale: bool) -> None:
-    """List the clients and their rights.
+    """List the clients and their access rights.
 
-    A certificate is shown as the beginning of its SHA-256 fingerprint.
+    Certificates are identified by the first digits of their SHA-256 fingerprint.
     """
     parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
     found = session.call(f"{NODE}.ListClients", parameters)["clients"]
@@ -61,7 +64,7 @@ def list_clients(session: Session, stale: bool) -> None:
         rows = [[Cell(e["name"]), Cell(_credentials(e)), Cell(_rights(e))] for e in found]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
     else:
-        printer.lines(["no client is listed"])
+        printer.lines(["no clients are configured"])
 
 
 def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> str | None:
@@ -81,30 +84,33 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
     multiple=True,
     metavar="PREFIX",
     shell_complete=complete_keys,
-    help="It may read and watch keys with this prefix. Can be repeated.",
+    help="Allow reading and watching keys with this prefix. Can be repeated.",
 )
 @click.option(
     "--write",
     multiple=True,
     metavar="PREFIX",
     shell_complete=complete_keys,
-    help="It may read, watch and change keys with this prefix. Can be repeated.",
+    help="Allow reading, watching and writing keys with this prefix. Can be repeated.",
 )
 @click.option(
     "--all",
     "everything",
     is_flag=True,
-    help="It may use all keys except those under raftd/, use other clients' leases, and compact.",
+    help="Allow access to all keys except those under raftd/, use of other clients' leases, and"
+    " compaction.",
 )
 @click.option(
     "--password/--no-password",
     default=None,
-    help="Set its password, from a prompt or standard input, or remove it. This ends its tokens.",
+    help="Set the password from a prompt or standard input, or remove it. Either revokes the"
+    " client's tokens.",
 )
 @click.option(
     "--common-name",
     is_flag=True,
-    help="Accept your CA's certificates for NAME, instead of listed ones and beside a password.",
+    help="Accept certificates for NAME from your own CA. This replaces the client's registered"
+    " certificates, and can be combined with a password.",
 )
 @pass_session
 def add(
@@ -118,20 +124,22 @@ def add(
     password: bool | None,
     common_name: bool,
 ) -> None:
-    """Admit a client, or replace its rights.
+    """Add a client, or update its credentials and rights.
 
-    FILE has its certificate, or several; "-" is standard input. A listed client keeps the
-    credentials that you do not give, and its rights if you only set or remove its password. A new
-    one without FILE or --password needs a certificate with the common name NAME from your own CA
-    (ca_file in [etcd]). If its rights change, its connections are closed.
+    FILE contains one or more client certificates; "-" reads them from standard input. If you add a
+    client without FILE or --password, it must present a certificate with the common name NAME,
+    issued by your own CA (ca_file in [etcd]).
+
+    An existing client keeps the credentials that you do not specify. Its rights are replaced,
+    unless you only set or remove its password. Changing the rights closes the client's connections.
     """
     keeps_rights = password is not None and not (everything or read or write)
     if everything == bool(read or write) and not keeps_rights:
-        raise click.UsageError("Give --read PREFIX, --write PREFIX or both, or else --all.")
+        raise click.UsageError("Specify --read PREFIX, --write PREFIX or both, or else --all.")
     if "" in write:
-        raise click.UsageError("The prefix of --write is empty: for all keys, give --all.")
+        raise click.UsageError("The prefix of --write is empty: use --all to allow all keys.")
     if password and file == "-":
-        raise click.UsageError("Standard input is for the password: give FILE by its name.")
+        raise click.UsageError("Standard input is used for the password: specify FILE as a path.")
     parameters: dict[str, Any] = {
         "name": name,
         "certificates": None if file is None else _certificates_in(file),
@@ -165,7 +173,7 @@ def _read_password(name: str) -> str:
         text = encoding.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
         text = text.removesuffix("\n").removesuffix("\r")
     if not text or re.search("[\0\r\n\ud800-\udfff]", text):
-        raise Failure("the password must be one line of UTF-8 text, not empty", ExitCode.USAGE)
+        raise Failure("the password must be one non-empty line of UTF-8 text", ExitCode.USAGE)
     return text
 
 
@@ -179,8 +187,8 @@ def _password_warnings(password: str) -> list[str]:
 
 
 def _certificates_in(file: str) -> str:
-    """A key in the same file is not sent."""
-    remedy = "give the file NAME.pem that `raftctl clients key NAME` makes"
+    """Return the certificates in a PEM file, omitting any private key that it also contains."""
+    remedy = "specify the file NAME.pem that `raftctl clients key NAME` creates"
     return pem_file.read(file, pem.CERTIFICATE, remedy)
 
 
@@ -188,16 +196,19 @@ def _certificates_in(file: str) -> str:
 @click.argument("name", shell_complete=complete_clients, callback=_name)
 @pass_session
 def remove(session: Session, /, name: str) -> None:
-    """Lock a client out, and end its connections and tokens.
+    """Remove a client and revoke its access.
 
-    Its leases expire, and its other keys stay. Once this command has returned, no node accepts its
-    writes or keep-alives. During an upgrade to 0.4.0, a warning lists the members that still may. A
-    node that cannot reach the leader serves it old data until the node catches up.
+    The client's connections are closed, its tokens are revoked, and its leases expire. Keys that
+    are not attached to those leases are kept.
+
+    Once this command has returned, no node accepts the client's writes or keep-alives. During an
+    upgrade to 0.4.0, a warning lists the members that may still accept them. A node that cannot
+    reach the leader continues to serve stale data to the client until the node catches up.
     """
     parameters = {"name": name, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)
     if not answer["existed"]:
-        sentence = f'there is no client "{name}": `raftctl clients` lists them'
+        sentence = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
         raise Failure(sentence, ExitCode.NOT_FOUND)
     warnings = answer.get("warnings", [])  # a node of 0.3.0 has none
     for warning in warnings:
@@ -211,19 +222,19 @@ def remove(session: Session, /, name: str) -> None:
 @clients.command(examples=_CA)
 @pass_session
 def ca(session: Session) -> None:
-    """Print the CA file with which clients verify nodes.
+    """Print the CA bundle that clients use to verify the nodes.
 
-    It has one authority for each member. Clients need a new file after a member was added, replaced
-    or removed, and after a restore or a recovery.
+    The bundle contains one CA certificate for each member. Distribute a new bundle to the clients
+    after you add, replace or remove a member, and after a restore or a disaster recovery.
     """
     answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
     found = [each for each in answer["authorities"] if each.get("certificate")]
-    why = "a node makes one when it starts with an https:// address and no cert_file in [etcd]"
+    why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
     if not found:
-        sentence = f"no member has an authority: {why}; with cert_file, clients need your own CA"
+        sentence = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
         raise Failure(sentence, ExitCode.REFUSED)
     if missing := [each["member"] for each in answer["authorities"] if each not in found]:
-        _warn(f"this file has no authority for {', '.join(missing)}: {why}")
+        _warn(f"this file has no CA certificate for {', '.join(missing)}: {why}")
     for each in found:
         if session.json:
             session.printer.json(each)

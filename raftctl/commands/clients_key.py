@@ -18,10 +18,13 @@ from raftctl.session import Session
 @click.argument("name")
 @pass_session
 def key(session: Session, /, name: str) -> None:
-    """Make NAME.key and NAME.pem in this directory.
+    """Generate a private key and certificate for a client.
 
-    Run this as the client's user on its host: it needs no node, and the key need not leave. Give
-    NAME.pem, a self-signed certificate for 100 years, to `raftctl clients add`.
+    This creates NAME.key and NAME.pem in the current directory. NAME.pem is a self-signed
+    certificate that is valid for 100 years. Register it with `raftctl clients add`.
+
+    Run this command on the client's host, as the client's user, so that the private key never
+    leaves that host. It does not require a running node.
     """
     import hashlib  # noqa: PLC0415 - these would slow the help and the other commands
     import ssl  # noqa: PLC0415
@@ -30,7 +33,7 @@ def key(session: Session, /, name: str) -> None:
 
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", name):
         raise click.UsageError(
-            "NAME has 1 to 64 letters, digits and . _ @ -, and begins with a letter or digit."
+            "NAME must be 1 to 64 letters, digits and . _ @ -, and begin with a letter or digit."
         )
     try:
         certificate, secret = openssl.self_signed(name)
@@ -45,7 +48,10 @@ def key(session: Session, /, name: str) -> None:
     else:
         session.printer.lines(
             [
-                f"made {key_file} and {cert_file} ({fingerprint[:16]}); now, as root on a member:",
+                (
+                    f"created {key_file} and {cert_file} ({fingerprint[:16]}); next, run as root"
+                    " on a member:"
+                ),
                 f"  raftctl clients add {name} {cert_file} --write PREFIX",
             ]
         )
@@ -63,7 +69,7 @@ def _create(*files: tuple[str, int, str]) -> None:
                     file.flush()
                     os.fsync(handle)
             except FileExistsError:
-                sentence = f"{path} exists: move it away, or choose another name"
+                sentence = f"{path} already exists: move it away, or choose another name"
                 raise Failure(sentence, ExitCode.REFUSED) from None
             except OSError as error:
                 raise Failure(f"cannot write {path}: {error.strerror}") from None

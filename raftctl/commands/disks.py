@@ -107,12 +107,15 @@ def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
     "--peer",
     metavar="NODE",
     shell_complete=complete_members,
-    help="The member with the other copy.",
+    help="The member that stores the other copy.",
 )
 @click.option("--address", metavar="IP", help="This host's address for replication.")
 @click.option("--peer-address", metavar="IP", help="The peer's address for replication.")
 @click.option(
-    "--port", metavar="PORT", type=click.IntRange(1, 65535), help="The TCP port (from 7800)."
+    "--port",
+    metavar="PORT",
+    type=click.IntRange(1, 65535),
+    help="The TCP port for replication (default: the first free port from 7800).",
 )
 @pass_session
 def add(session: Session, /, name: str, device: str, directory: str, **options: Any) -> None:
@@ -204,7 +207,7 @@ def _changing(session: Session, name: str) -> Iterator[tuple[Store, int]]:
         with locked(name) as lock:
             yield store, lock
     except OSError as error:
-        raise Failure(f"{error}: correct that, and repeat the command") from None
+        raise Failure(f"{error}: correct the problem, and run the command again") from None
 
 
 def _confirm(name: str, yes: bool, loss: str) -> None:

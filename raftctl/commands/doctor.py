@@ -33,18 +33,20 @@ raftctl doctor -o json | jq -r '.findings[].code'
 @click.option(
     "--config",
     type=click.Path(path_type=Path, dir_okay=False, readable=False),
-    help="The file to check if the node does not answer.",
+    help="The configuration file to check if the node does not respond.",
 )
 @pass_session
 def doctor(session: Session, config: Path | None) -> int:
-    """Say what is wrong, why, and what to type next.
+    """Diagnose problems and suggest how to fix them.
 
-    This lists the findings of all nodes that answer, also without a quorum. If the node of this
-    host does not answer, it checks its configuration, its unit and its data directory; use sudo
-    for that. It changes nothing.
+    Lists the problems (findings) that all reachable nodes report, each with its cause and a
+    suggested command. If the local node does not respond, the command checks the node's
+    configuration, systemd unit and data directory; run it with sudo in that case. The command
+    changes nothing and does not require a quorum.
 
-    The exit code is 0 without findings, 1 with warnings, 2 with a critical finding, and 3 if no
-    node is set up on this host, or if the node cannot read the state of services and jobs.
+    The exit status is 0 if there are no findings, 1 for warnings, and 2 for a critical finding. It
+    is 3 if no node is set up on this host, or if the node cannot read the state of services and
+    jobs.
     """
     answered: list[str] = []
     try:

@@ -22,29 +22,32 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 _EXAMPLES = """
-raftctl drain           this host's node, before an upgrade
-raftctl drain node2     another one
+raftctl drain           the local node, for example before an upgrade
+raftctl drain node2     another node
 """
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("name", required=False, shell_complete=complete_members)
-@click.option("--force", is_flag=True, help="Even if no other voter can lead.")
+@click.option("--force", is_flag=True, help="Drain even if no other voter can become the leader.")
 @pass_session
 def drain(session: Session, name: str | None, force: bool) -> None:
-    """Keep a member away from leadership and from units.
+    """Move leadership and services off a node for maintenance.
 
-    If it leads, it hands leadership over. Its units (see `raftctl units`) move to other nodes, and
-    the command ends when they run there. Until `raftctl undrain`, also after a restart, it leads
-    or runs a unit only if no other node can. It still votes and stores
-    everything. `raftctl status` shows it as drained.
+    NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
+    services (see `raftctl units`) switch over to other nodes, and the command waits until they run
+    there.
+
+    The node stays drained, even across restarts, until you run `raftctl undrain`. A drained node
+    still votes and replicates all data, but it becomes the leader or runs a service only if no
+    other node can. `raftctl status` shows it as drained.
     """
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
     who = _call(session, "Drain", name, {"force": True} if force else {})
     if not session.json:
-        session.printer.lines([clean(f"{who} is drained: it does not lead")])
+        session.printer.lines([clean(f"{who} is drained: it is not the leader")])
     units = _move_units(session, who, before)
     if session.json:
         found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
@@ -52,7 +55,7 @@ def drain(session: Session, name: str | None, force: bool) -> None:
     for unit, each in () if session.json else units:
         sentence = f"{unit} {each.state} on {each.node}"
         if each.node == who:
-            why = "it is held" if each.status.is_held else "no other node can run it"
+            why = "it is in maintenance mode" if each.status.is_held else "no other node can run it"
             sentence = f"{unit} stays on {who}, because {why}"
         session.printer.lines([clean(sentence)])
 
@@ -86,7 +89,11 @@ def _move_units(
 @click.argument("name", required=False, shell_complete=complete_members)
 @pass_session
 def undrain(session: Session, name: str | None) -> None:
-    """Let a member lead again, and run units."""
+    """Return a drained node to service after maintenance.
+
+    The node is eligible again to become the leader and to run elected services. NAME defaults to
+    the local node.
+    """
     who = _call(session, "Undrain", name, {})
     if who in below(session, DRAINED, {"stale": True}):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
@@ -98,7 +105,7 @@ def undrain(session: Session, name: str | None) -> None:
     if session.json:
         session.printer.json({"name": who, "drained": False})
     else:
-        session.printer.lines([clean(f"{who} may lead again")])
+        session.printer.lines([clean(f"{who} is no longer drained")])
 
 
 def _call(session: Session, method: str, name: str | None, more: dict[str, bool]) -> str:

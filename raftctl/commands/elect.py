@@ -21,16 +21,23 @@ from raftctl.session import Session
 
 @click.command(cls=Command, examples="systemctl enable --now raftd-elect@nginx")
 @click.argument("unit")
-@click.option("--stop", "stops", is_flag=True, help="Stop what a killed raftctl has left behind.")
-@click.option("--prepare", is_flag=True, help="Only check the set, and save it for the next boot.")
+@click.option(
+    "--stop", "stops", is_flag=True, help="Stop the units that a killed agent left running."
+)
+@click.option(
+    "--prepare", is_flag=True, help="Only validate the set and save it for the next boot."
+)
 @pass_session
 def elect(session: Session, unit: str, stops: bool, prepare: bool) -> None:
-    """Run the service or target UNIT while no other host does.
+    """Run the failover agent for a service (used by systemd).
 
-    Only the service raftd-elect@UNIT and the package call this. Enable that service on each host
-    that may run UNIT, and disable UNIT itself. `raftctl units` shows which host runs it. Times and
-    a health check can be set in /etc/raftd/units/UNIT.toml. `systemctl reload raftd-elect@UNIT`
-    applies a changed file or a new version of raftd, and UNIT keeps running.
+    The agent runs the service or target UNIT on one host at a time, and starts it on a standby if
+    that host fails. Do not run this command directly; only raftd-elect@UNIT and the package do.
+    Instead, disable UNIT, and enable raftd-elect@UNIT on each host that may run it. `raftctl units`
+    shows where UNIT runs.
+
+    Configure timeouts and a health check in /etc/raftd/units/UNIT.toml. To apply a changed file or
+    a new version of raftd without stopping UNIT, run `systemctl reload raftd-elect@UNIT`.
     """
     name = elected_name(unit)
     if os.geteuid() != 0:
@@ -39,7 +46,9 @@ def elect(session: Session, unit: str, stops: bool, prepare: bool) -> None:
         _check_set(name, saves=prepare)
         if prepare:
             return
-        sentence = f"systemd must run this: `systemctl enable --now {service_for(name)}`"
+        sentence = (
+            f"only systemd can start the agent: run `systemctl enable --now {service_for(name)}`"
+        )
         raise Failure(sentence, ExitCode.USAGE)
     run_agent(name, session.node, session.socket, only_stops=stops)
 

@@ -40,14 +40,18 @@ class _Line(NamedTuple):
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
-@click.option("--since", metavar="DURATION", help="Only events of this last time: 90min, 7d.")
+@click.option(
+    "--since", metavar="DURATION", help="Show only recent events, such as the last 90min or 7d."
+)
 @pass_session
 def events(session: Session, since: str | None) -> None:
-    """List changes of leader, moves of services and restarts.
+    """List leader changes, failovers, outages and restarts.
 
-    The list includes each interval in which a service ran on no host. The oldest event comes first.
-    The list needs no quorum, and standard error names the members whose events are missing.
-    `raftctl explain` tells more about a term or a unit.
+    Events are listed oldest first. They include every move of a service, and every interval in
+    which a service ran on no host. Run `raftctl explain` for details about a term or a service.
+
+    The command does not require a quorum. Members whose events are missing are reported on standard
+    error.
     """
     try:
         first_ms = 0 if since is None else (time.time() - duration_s(since)) * 1000
@@ -69,7 +73,7 @@ def events(session: Session, since: str | None) -> None:
         pairs = [(moment(each.time_ms), table.Cell(each.text)) for each in lines]
         printer.lines(table.fields(pairs, printer.columns, printer.paint))
     else:
-        printer.lines(["no events are recorded for this time"])
+        printer.lines(["no events are recorded for this period"])
     printer.flush()
     for gap in gaps:
         click.echo(f"raftctl: {clean(gap)}", err=True)
@@ -84,7 +88,7 @@ def _of_units(session: Session, found: records.Records) -> Iterator[_Line]:
     now_ms = time.time_ns() // 1_000_000
     for unit in sorted(elected.union(move.unit for move in known)):
         for each in outages.outages(session, unit, found, is_elected=unit in elected):
-            text, outage = f"{unit} ran nowhere {each.in_words(now_ms)}", each.as_json(now_ms)
+            text, outage = f"{unit} was down {each.in_words(now_ms)}", each.as_json(now_ms)
             yield _Line(each.start_ms, "outage", each.previous, text, unit=unit, outage=outage)
 
 
@@ -94,6 +98,8 @@ def _of_nodes(found: records.Records) -> Iterator[_Line]:
             code = event.reason or None
             yield _Line(event.time_ms, event.kind, event.node, text, event.term, code)
     for change in leaders.changes(found):
-        what = f"{change.leader} leads in term {change.term}" if change.leader else "no leader"
+        what = (
+            f"{change.leader} is the leader in term {change.term}" if change.leader else "no leader"
+        )
         text = f"{what}: {change.cause.text}"
         yield _Line(change.time_ms, "leader", change.leader, text, change.term, change.cause.code)

@@ -18,7 +18,7 @@ from raftctl.session import Session
 from raftctl.units import duration, moment
 
 _EXAMPLES = """
-raftctl explain           the last change of leader
+raftctl explain           the last leader change
 raftctl explain 42        the election of term 42
 raftctl explain nginx     the last move of nginx.service
 """
@@ -31,10 +31,15 @@ Facts = list[tuple[str, str | None]]
 @click.argument("what", metavar="[TERM|UNIT]", required=False, shell_complete=complete_units)
 @pass_session
 def explain(session: Session, what: str | None) -> None:
-    """Say why the leader changed, or why a service moved.
+    """Explain why the leader changed or a service failed over.
 
-    The answer comes from the records of all members that answer, and needs no quorum. It says what
-    is not known. `raftctl events` lists the terms. Ends with 5 if nothing is known of TERM or UNIT.
+    Without an argument, the command explains the last leader change. With TERM, it explains the
+    election of that term; `raftctl events` lists the terms. With UNIT, it explains the last move of
+    that service.
+
+    The explanation is based on the event records of all reachable members, and states what could
+    not be determined. It does not require a quorum. Exits with status 5 if there is no record of
+    TERM or UNIT.
     """
     if what is None or (what.isdecimal() and len(what) <= 20):
         found = _explain_term(session, None if what is None else int(what))
@@ -58,7 +63,7 @@ def _explain_term(session: Session, term: int | None) -> dict[str, Any]:
     changes = leaders.changes(found)
     wanted = [each for each in changes if term in {None, each.term}]
     if not wanted:
-        sentence = "no node that answers has recorded a leader"
+        sentence = "no reachable node has recorded a leader"
         if changes:
             sentence += f" of term {term}: `raftctl events` lists the terms that had one"
         else:
@@ -83,7 +88,7 @@ def _term_facts(found: dict[str, Any]) -> Facts:
     if (outage_ms := found["no_writes_ms"]) is not None:
         outage = f"for about {f'{outage_ms} ms' if outage_ms < 1000 else duration(outage_ms)}"
     elif found["leader"] and found["previous"]:
-        outage = "not known for how long: too few nodes saw both the beginning and the end"
+        outage = "for an unknown time: too few nodes recorded both the start and the end"
     before = found["previous"] and f"{found['previous']} in term {found['previous_term']}"
     return [
         ("Leader", leader),

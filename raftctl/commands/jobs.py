@@ -34,18 +34,25 @@ _DEFAULT_COUNT = 20
 )
 @click.argument("name", required=False, shell_complete=complete_jobs)
 @click.option(
-    "-n", "--lines", "count", type=click.IntRange(1, 500), metavar="N", help="Show N runs (20)."
+    "-n",
+    "--lines",
+    "count",
+    type=click.IntRange(1, 500),
+    metavar="N",
+    help="Show the last N runs of NAME (default: 20).",
 )
 @pass_session
 def jobs(session: Session, name: str | None, count: int | None) -> None:
-    """Show the last run of each job, or the last runs of NAME.
+    """Show the status and run history of cluster-wide jobs.
 
-    These are the jobs of `raftctl once`. A job is overdue if it has not run for twice its period:
-    look at its timer and at `systemctl --failed` on all hosts. A run is lost if its host has
-    rebooted before its end, or has not answered for 15 seconds.
+    Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME.
 
-    To forget a job, or to let it run again in this period, use `raftctl kv delete
-    raftd/jobs/NAME`.
+    A job is overdue if it has not run for twice its period. In that case, check its timer and
+    `systemctl --failed` on all hosts. A run is lost if its host rebooted before the run finished,
+    or has not responded for 15 seconds.
+
+    To remove a job's record, or to let the job run again in the current period, run `raftctl kv
+    delete raftd/jobs/NAME`.
     """
     runs: list[tuple[str, Run]] = []
     if name is None:
@@ -55,7 +62,7 @@ def jobs(session: Session, name: str | None, count: int | None) -> None:
     else:
         runs = [(name, run) for run in claims.last_runs(session, name, count or _DEFAULT_COUNT)]
         if not runs:
-            sentence = f'no run of "{name}" is known: `raftctl jobs` lists all jobs'
+            sentence = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
             raise Failure(sentence, ExitCode.NOT_FOUND)
     losses = Losses(session)
     runs = [*_with_losses(runs, losses)]

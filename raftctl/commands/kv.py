@@ -31,11 +31,15 @@ raftctl kv history app/mode
 raftctl kv watch app/
 raftctl kv put app/logo --file logo.png
 """
-_NOTES = """Keys and values are bytes: what the shell passes, UTF-8 or not. Write -- before
-a word that starts with a dash. With --base64 keys and values, in and out, are
-base64. JSON has "key" and "value" as text where the bytes are UTF-8; where they
-are not, or with --base64, it has "key_base64" and "value_base64" instead. A
-revision is the index of the log entry that made the change, for log show."""
+_NOTES = """Keys and values are arbitrary bytes and need not be UTF-8. Put -- before an
+argument that starts with a dash. With --base64, keys and values are
+base64-encoded in both input and output.
+
+In JSON output, "key" and "value" are text if the bytes are valid UTF-8.
+Otherwise, or with --base64, the fields are "key_base64" and "value_base64".
+
+A revision is the index of the log entry that made the change. To inspect that
+entry, run `raftctl log show REVISION`."""
 
 _key = click.argument("key", shell_complete=complete_keys)
 _value = click.argument("value", required=False)
@@ -44,11 +48,13 @@ _revision = click.option(
     "--revision",
     type=click.IntRange(min=1),
     metavar="N",
-    help="As it was after revision N.",
+    help="Read the data as of revision N.",
 )
-_base64 = click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+_base64 = click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 _stale = click.option(
-    "--stale", is_flag=True, help="Show what this node has, which may be old. Needs no quorum."
+    "--stale",
+    is_flag=True,
+    help="Read this node's local data, which may be stale. Does not require a quorum.",
 )
 
 
@@ -96,7 +102,7 @@ def kv() -> None:
     "--held",
     type=(str, click.IntRange(min=1)),
     metavar="LOCK TOKEN",
-    help="Only if LOCK is held with this token.",
+    help="Write only if LOCK is held with this fencing token.",
 )
 @_base64
 @pass_session
@@ -111,14 +117,15 @@ def put(
 ) -> None:
     """Set KEY to VALUE.
 
-    With VALUE - or --file -, the value is read from standard input, byte for byte. Pass secrets in
-    that way: other users of this host can see a command line while it runs.
+    If VALUE or --file is -, the value is read unmodified from standard input. Pass secrets this
+    way, because other users of this host can see the command line of a running process.
 
-    With --ttl, the key is deleted a few seconds after the time that is shown, and never before it.
-    To keep it for longer, put it again. It then has a new time, or none if you leave out --ttl.
+    With --ttl, the key expires a few seconds after the time that is printed, and never earlier. To
+    extend its lifetime, put the key again. That sets a new TTL, or removes the TTL if you omit
+    --ttl.
 
-    With --held, the key is only set if nobody else has got the lock meanwhile: see `raftctl lock`.
-    Otherwise it ends with 8.
+    With --held, the key is set only if the lock is still held with TOKEN (see `raftctl lock`).
+    Otherwise the command exits with status 8.
     """
     exactly_one(VALUE=value, file=file)
     parameters = _parameters(session, key, base64) | new_value(value, file, base64)
@@ -165,7 +172,7 @@ def _write(
 @_key
 @_revision
 @_stale
-@click.option("--raw", is_flag=True, help="Byte for byte on a terminal, too.")
+@click.option("--raw", is_flag=True, help="Print the value unmodified, even on a terminal.")
 @_base64
 @pass_session
 def get(
@@ -173,10 +180,12 @@ def get(
 ) -> None:
     """Print the value of KEY.
 
-    A pipe or a file gets it byte for byte. A terminal gets control characters as \\xNN, and a
-    newline at the end. The value is the newest one that any node had acknowledged when you asked,
-    except with --stale or --revision. Ends with 5 if there is no such key, or if the history does
-    not reach back to that revision.
+    The value is written unmodified to a pipe or a file. On a terminal, control characters are
+    escaped as \\xNN, and the output ends with a newline.
+
+    Unless you use --stale or --revision, the read is linearizable: it reflects every write that any
+    node acknowledged before the command started. Exits with status 5 if the key does not exist, or
+    if the history no longer includes the requested revision.
     """
     parameters = _parameters(session, key, base64) | {"stale": stale} | _at(revision)
     item = session.call(f"{KV}.Get", parameters)["item"]
@@ -198,15 +207,17 @@ def get(
     """
 )
 @_key
-@click.option("--prefix", is_flag=True, help="Remove all keys that start with KEY.")
+@click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @_base64
 @pass_session
 def delete(session: Session, key: str, prefix: bool, base64: bool) -> None:
-    """Remove KEY.
+    """Delete KEY, or all keys with a prefix.
 
-    It is not an error if the key does not exist. `raftctl kv range` shows which keys start with a
-    prefix. More than 10,000 keys are removed in several steps; if a later one fails, the exit
-    code is 9. To get a key back, use `raftctl kv revert`.
+    It is not an error if the key does not exist. To preview which keys --prefix would delete, run
+    `raftctl kv range`. To restore a deleted key, run `raftctl kv revert`.
+
+    More than 10,000 keys are deleted in several batches. If a batch fails after some keys have been
+    deleted, the command exits with status 9.
     """
     if prefix:
         _delete_all(session, encoding.argument(key, "KEY", base64=base64))
@@ -249,7 +260,7 @@ def _delete_all(session: Session, prefix: bytes) -> None:
 )
 @click.argument("prefix", required=False, default="", shell_complete=complete_keys)
 @click.option("--limit", type=click.IntRange(min=1), metavar="N", help="Show at most N keys.")
-@click.option("--keys-only", is_flag=True, help="Show no values.")
+@click.option("--keys-only", is_flag=True, help="Show only the keys, without their values.")
 @_revision
 @_stale
 @_base64
@@ -265,11 +276,11 @@ def range_(
 ) -> None:
     """List keys that start with PREFIX, or all keys.
 
-    Keys are sorted by their bytes. Unprintable bytes are shown as \\xNN and a backslash as \\\\. On
-    a terminal, long values are cut. -o json prints one complete object per line. Keys with a LEASE
-    are deleted when it ends.
+    Keys are sorted in byte order. Unprintable bytes are escaped as \\xNN and a backslash as \\\\.
+    Long values are truncated on a terminal; -o json prints one complete object per line. A key with
+    a LEASE is deleted when that lease expires or is revoked.
 
-    More than 1000 keys are read in several steps, all of which show the same revision.
+    More than 1000 keys are read in several requests, all at the same revision.
     """
     start = encoding.argument(prefix, "PREFIX", base64=base64)
     found = pages(session, start, limit, {"stale": stale} | _at(revision))

@@ -30,17 +30,17 @@ if TYPE_CHECKING:
 )
 @click.argument("key", shell_complete=complete_keys)
 @click.argument("value", required=False)
-@click.option("--expect", metavar="VALUE", help="Only if the key has this value.")
+@click.option("--expect", metavar="VALUE", help="Require that the key has this value.")
 @click.option(
     "--expect-revision",
     type=click.IntRange(min=0),
     metavar="N",
-    help="Only if its last change was revision N.",
+    help="Require that the key was last modified at revision N.",
 )
-@click.option("--absent", is_flag=True, help="Only if there is no such key.")
-@click.option("--delete", is_flag=True, help="Remove the key instead of setting it.")
+@click.option("--absent", is_flag=True, help="Require that the key does not exist.")
+@click.option("--delete", is_flag=True, help="Delete the key instead of setting it.")
 @click.option("--file", type=click.Path(), help="Read the value from this file.")
-@click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def cas(
     session: Session,
@@ -53,10 +53,10 @@ def cas(
     file: str | None,
     base64: bool,
 ) -> None:
-    """Change KEY only if it is as expected (compare-and-set).
+    """Change KEY only if a condition holds (compare-and-set).
 
-    The key is set to VALUE, or removed. No other write comes between the comparison and the change.
-    Ends with 8 if the key was not as expected; then nothing is changed.
+    The command checks the condition and sets the key to VALUE, or deletes it, in one atomic step.
+    If the condition is false, the command changes nothing and exits with status 8.
     """
     exactly_one(expect=expect, expect_revision=expect_revision, absent=absent)
     exactly_one(VALUE=value, file=file, delete=delete)

@@ -42,20 +42,28 @@ _HEADS = (
 )
 @click.argument("key", shell_complete=complete_keys)
 @click.option("--prefix", is_flag=True, help="Show all keys that start with KEY.")
-@click.option("-p", "--patch", is_flag=True, help="Show what is different in each value.")
+@click.option("-p", "--patch", is_flag=True, help="Show each change as a diff.")
 @click.option(
-    "-n", "--lines", "count", type=click.IntRange(min=0), metavar="N", help="Show N changes (20)."
+    "-n",
+    "--lines",
+    "count",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="Show the last N changes (default: 20).",
 )
-@click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def history(
     session: Session, key: str, prefix: bool, patch: bool, count: int | None, base64: bool
 ) -> None:
-    """Show who changed KEY, when, and how; the newest change first.
+    """Show the change history of KEY, newest first.
 
-    A KEY that ends with / means all keys under it. The newest version of a key is always known.
-    Older ones are kept for limits.history_days, or up to limits.history_bytes: see raftd.toml(5).
-    Ends with 5 if no change of KEY is known.
+    Each line shows who changed the key, when, and how. A KEY that ends with / selects all keys with
+    that prefix.
+
+    The current version of a key is always available. Older versions are retained for
+    limits.history_days, or up to limits.history_bytes; see raftd.toml(5). Exits with status 5 if no
+    change of KEY is recorded.
     """
     name = encoding.argument(key, "KEY", base64=base64)
     prefix = prefix or name.endswith(b"/")
@@ -75,7 +83,7 @@ def history(
                     session.printer.lines(_differences(session.printer, event, item))
         shown += len(events)
     if not shown and not prefix and count != 0:
-        raise Failure(f'no change of the key "{readable(name)}" is known', ExitCode.NOT_FOUND)
+        raise Failure(f'no change of the key "{readable(name)}" is recorded', ExitCode.NOT_FOUND)
 
 
 @click.command(
@@ -89,15 +97,16 @@ def history(
     required=True,
     type=click.IntRange(min=1),
     metavar="REVISION",
-    help="Set the value that KEY had after this revision.",
+    help="Restore the value that KEY had as of this revision.",
 )
-@click.option("--base64", is_flag=True, help="KEY is base64.")
+@click.option("--base64", is_flag=True, help="Read KEY as base64.")
 @pass_session
 def revert(session: Session, key: str, revision: int, base64: bool) -> None:
-    """Give KEY an earlier value again.
+    """Restore an earlier value of KEY.
 
-    This is a new change, so the history stays as it is. Ends with 8 if somebody changes the key at
-    the same moment, and with 5 if it did not exist after REVISION; then nothing is changed.
+    The value is written as a new change, so the history is preserved. The command changes nothing
+    and exits with status 8 if the key is modified concurrently, or with status 5 if the key did not
+    exist as of REVISION.
     """
     name = encoding.wire(encoding.argument(key, "KEY", base64=base64))
     old = _find(session, name, revision)
@@ -118,7 +127,7 @@ def revert(session: Session, key: str, revision: int, base64: bool) -> None:
     )
     if not answer["succeeded"]:
         raise Failure(
-            "compare failed, nothing was changed: somebody has just changed the key; look at"
+            "compare failed, nothing was changed: the key was modified concurrently; check"
             " `raftctl kv history` before you try again",
             ExitCode.COMPARE_FAILED,
         )
@@ -234,7 +243,7 @@ def _differences(printer: Printer, event: Event, before: Item | None) -> list[st
     from difflib import unified_diff  # noqa: PLC0415 - rarely needed
 
     if before is None and event["version"] != 1:
-        return ["  (the value before is no longer known)"]
+        return ["  (the previous value is no longer available)"]
     old = b"" if before is None else encoding.from_wire(before["value"])
     new = _value(event) or b""
     try:

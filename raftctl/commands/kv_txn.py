@@ -20,8 +20,8 @@ from raftd.client.protocol import KV
 if TYPE_CHECKING:
     from raftctl.answers import Item
 
-_NOTES = """A FILE has the lists "compare", "then" and "otherwise", as io.raftd.KV.Txn takes
-them, with text instead of base64:
+_NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
+format is that of io.raftd.KV.Txn, with text instead of base64:
 
   {"compare": [{"key": "app/mode", "modified": 42}],
    "then": [{"put": "app/mode", "value": "green"}, {"delete": "app/old"}],
@@ -54,35 +54,37 @@ def _keys(flag: str, text: str, metavar: str = "KEY") -> Callable[[Any], Any]:
     """,
 )
 @click.argument("file", required=False, type=click.Path())
-@_pairs("--if-value", "KEY VALUE", "Only if KEY has this value.")
-@_pairs("--if-revision", "KEY N", "Only if the last change of KEY was revision N.")
-@_keys("--if-absent", "Only if there is no such key.")
-@_keys("--if-exists", "Only if there is such a key.")
-@_pairs("--if-held", "LOCK TOKEN", "Only if LOCK is held with this token.")
+@_pairs("--if-value", "KEY VALUE", "Require that KEY has this value.")
+@_pairs("--if-revision", "KEY N", "Require that KEY was last modified at revision N.")
+@_keys("--if-absent", "Require that KEY does not exist.")
+@_keys("--if-exists", "Require that KEY exists.")
+@_pairs("--if-held", "LOCK TOKEN", "Require that LOCK is held with this fencing token.")
 @_keys("--get", "Read KEY, as it was before the changes.")
 @_pairs("--put", "KEY VALUE", "Set KEY to VALUE.")
-@_keys("--delete", "Remove KEY.")
-@_keys("--delete-prefix", "Remove all keys that start with PREFIX.", "PREFIX")
+@_keys("--delete", "Delete KEY.")
+@_keys("--delete-prefix", "Delete all keys that start with PREFIX.", "PREFIX")
 @_keys("--else-get", "Read KEY if a comparison is false.")
 @_pairs("--else-put", "KEY VALUE", "Set KEY if a comparison is false.")
-@_keys("--else-delete", "Remove KEY if a comparison is false.")
-@click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+@_keys("--else-delete", "Delete KEY if a comparison is false.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> None:
-    """Compare keys, then change and read keys, all at once.
+    """Compare, write and read keys in one atomic transaction.
 
-    Either everything is done, at one revision, or nothing. No other write comes between. Give
-    comparisons and operations as options, or in a JSON FILE (- is standard input). Ends with 8 if a
-    comparison is false, and says which. Ends with 1 if it was done, but what it has read is lost.
+    The transaction is applied completely, at a single revision, or not at all. Specify the
+    comparisons and operations as options, or in a JSON FILE (- for standard input).
+
+    If a comparison is false, the command reports which one and exits with status 8. It exits with
+    status 1 if the transaction was applied but the results of its reads were lost.
     """
     if file is None:
         parameters = _from_options(given, base64=base64)
     elif any(given.values()):
-        raise click.UsageError("Give either FILE or options, not both.")
+        raise click.UsageError("Specify either FILE or options, not both.")
     else:
         parameters = txn_file.read(file, base64=base64)
     if not any(parameters.values()):
-        raise click.UsageError("Nothing to do: give FILE, or options such as --put.")
+        raise click.UsageError("Nothing to do: specify FILE, or options such as --put.")
     asked = parameters | {"timeout_ms": session.timeout_ms}
     answer = session.call(f"{KV}.Txn", asked, changes=True)
     if session.json:
@@ -90,9 +92,9 @@ def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> No
     else:
         _show(session, answer, base64=base64)
     if lost := answer.get("results_lost"):
-        what = "the transaction" if answer["succeeded"] else "compare failed and the else part"
+        what = "the transaction" if answer["succeeded"] else "compare failed and the else branch"
         raise Failure(
-            f"{what} was done, but what it has read is lost: {lost}; do not repeat it",
+            f"{what} was applied, but the results of its reads were lost: {lost}; do not repeat it",
             ExitCode.FAILED,
         )
     if not answer["succeeded"]:

@@ -37,9 +37,9 @@ from raftd.errors import CallFailed
     "first",
     type=click.IntRange(min=1),
     metavar="REVISION",
-    help="Begin with the changes of this revision, and not with the next change.",
+    help="Start at this revision instead of the next change.",
 )
-@click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def watch(
     session: Session,
@@ -49,17 +49,20 @@ def watch(
     first: int | None,
     base64: bool,
 ) -> None:
-    """Show how KEY changes, until Ctrl-C.
+    """Watch KEY, and print changes or run a command for each.
 
-    A KEY that ends with / means all keys under it. Each change is shown once and in order, also if
-    the daemon is restarted in the meantime. If history that is still needed has been deleted, a
-    line says "trimmed", and the keys that exist now follow as "current". Any other key is gone.
+    The watch runs until you press Ctrl-C. A KEY that ends with / selects all keys with that prefix.
+    Each change is reported once and in order, even if the node restarts.
 
-    With COMMAND, nothing is shown. COMMAND runs for each key that has changed, one after the other,
-    with the new value on its standard input, and with RAFTD_KEY, RAFTD_REVISION and RAFTD_CHANGE
-    (new, changed, deleted or current) in its environment. If the history was trimmed and no key is
-    left, it runs once with "trimmed". If it fails, the watch ends with its status. A key with a
-    zero byte is skipped with a warning.
+    If changes were trimmed from the history before the watch could read them, it prints a "trimmed"
+    line, followed by all existing keys marked "current". Any key that is not listed has been
+    deleted.
+
+    With COMMAND, changes are not printed. Instead, COMMAND runs once for each changed key, one at a
+    time. It receives the new value on standard input, and the environment variables RAFTD_KEY,
+    RAFTD_REVISION and RAFTD_CHANGE (new, changed, deleted or current). If the history was trimmed
+    and no key remains, COMMAND runs once with "trimmed". If COMMAND fails, the watch exits with the
+    same status. A key that contains a zero byte is skipped with a warning.
     """
     name = encoding.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
@@ -94,7 +97,7 @@ def _after_trimming(key: bytes, change: Change, *, for_command: bool) -> tuple[E
     """
     click.echo(
         f"raftctl: the history was trimmed, so changes up to revision {change.revision} may be"
-        " missing; going on with the keys that exist now",
+        " missing; continuing with the keys that exist now",
         err=True,
     )
     gap = Event(change.revision, calls.text(key), None, 0, 0)

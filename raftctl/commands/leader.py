@@ -24,7 +24,7 @@ raftctl leader
 raftctl leader transfer
 """
 _TRANSFERS = """
-raftctl leader transfer           to the best prepared member
+raftctl leader transfer           to the most suitable voter
 raftctl leader transfer node2     to node2
 """
 
@@ -32,16 +32,16 @@ raftctl leader transfer node2     to node2
 @click.group(cls=Group, invoke_without_command=True, examples=_EXAMPLES)
 @click.pass_context
 def leader(ctx: click.Context) -> int | None:
-    """Show the leader, or hand leadership over."""
+    """Show the leader, or transfer leadership."""
     return _show(ctx.ensure_object(Session)) if ctx.invoked_subcommand is None else None
 
 
 @leader.command(examples="raftctl leader")
 @pass_session
 def show(session: Session) -> int:
-    """Show who leads, in which term, since when.
+    """Show the leader, its term, and when it was elected.
 
-    The exit code is 4 if this node knows no leader.
+    Exits with status 4 if this node does not know of a leader.
     """
     return _show(session)
 
@@ -64,10 +64,11 @@ def _show(session: Session) -> int:
 @click.argument("name", required=False, shell_complete=complete_members)
 @pass_session
 def transfer(session: Session, name: str | None) -> None:
-    """Hand leadership to another member.
+    """Transfer leadership to another member.
 
-    The new leader is NAME, or else the best prepared member. The command ends when it leads, and it
-    is not an error if it already did. Writes wait meanwhile, and none is lost.
+    The new leader is NAME. Without NAME, the current leader chooses the most suitable voter. The
+    command waits until the transfer is complete. It is not an error if NAME is already the leader.
+    Writes are delayed during the transfer, but none are lost.
     """
     parameters: dict[str, str | int] = {"timeout_ms": session.timeout_ms}
     if name is not None:
@@ -76,4 +77,4 @@ def transfer(session: Session, name: str | None) -> None:
     if session.json:
         session.printer.json({"leader": answer["leader"]})
     else:
-        session.printer.lines([clean(f"{answer['leader']} leads now")])
+        session.printer.lines([clean(f"{answer['leader']} is now the leader")])

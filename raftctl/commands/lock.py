@@ -21,13 +21,13 @@ from raftd.client.locks import AsyncLock
 from raftd.client.pool import Pool
 from raftd.errors import CallFailed, LeaseLost, OutcomeUnknown
 
-_NOTES = """COMMAND finds its token in RAFTD_LOCK_TOKEN. Each later holder has a larger one.
-Pass it to whatever can refuse an older one, such as `kv put --held`. Only this
-helps in two cases: if raftctl itself was stopped (SIGSTOP) while others got the
-lock, or if raftctl was killed and processes that COMMAND has started go on, on
-a host that is cut off.
+_NOTES = """COMMAND receives a fencing token in RAFTD_LOCK_TOKEN. Each later holder gets a
+larger token. Pass the token to any resource that can reject an outdated one,
+such as `kv put --held`. The token is the only protection in two cases: if
+raftctl is frozen (SIGSTOP) while another host acquires the lock, or if raftctl
+is killed on a partitioned host and child processes of COMMAND keep running.
 
-Write sudo before raftctl, not into COMMAND: only root can stop what root runs."""
+Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
 
 
 @click.command(
@@ -49,29 +49,30 @@ Write sudo before raftctl, not into COMMAND: only root can stop what root runs."
     type=click.IntRange(1, 1000),
     default=1,
     metavar="N",
-    help="Let N have the lock at a time (1). All must give the same N.",
+    help="Allow up to N holders at a time (default: 1). All callers must specify the same N.",
 )
 @click.option(
     "--wait",
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up if others have the lock for this long, such as 30s. 0: do not wait.",
+    help="Wait at most this long for the lock, such as 30s. Use 0 to fail immediately.",
 )
 @pass_session
 def lock(
     session: Session, name: str, command: tuple[str, ...], holders: int, wait: int | None
 ) -> int:
-    """Run COMMAND while no other host has the lock NAME.
+    """Run COMMAND while holding the distributed lock NAME.
 
-    Everybody who wants the lock gets it in turn. As with flock(1), it is held as long as COMMAND or
-    any process that has inherited its files is alive, and is free a moment later. raftctl waits for
-    all of them, and ends with the status of COMMAND, or 128 + N if signal N has ended it.
+    Callers acquire the lock in the order in which they requested it. As with flock(1), the lock is
+    held as long as COMMAND, or any process that inherited its file descriptors, is running, and is
+    released shortly afterwards. raftctl waits for all of these processes. It then exits with the
+    status of COMMAND, or with 128 + N if signal N terminated COMMAND.
 
-    Elections and restarts of raftd do not disturb COMMAND. If this host is cut off, or its raftd no
-    longer answers, COMMAND and what it has started get SIGTERM after about 10 seconds, and SIGKILL
-    4 seconds later. Only then can another host get the lock. If raftctl is killed, COMMAND is
-    killed with it.
+    Leader elections and restarts of raftd do not interrupt COMMAND. If this host is partitioned, or
+    its node stops responding, COMMAND and its child processes receive SIGTERM after about 10
+    seconds, and SIGKILL 4 seconds later. Only then can another host acquire the lock. If raftctl is
+    killed, COMMAND is killed too.
     """
     if not name:
         raise click.UsageError("NAME is empty.")
@@ -89,13 +90,15 @@ def lock(
         fcntl.flock(files[0], fcntl.LOCK_EX)
         if not _acquire(held, name, wait):
             run(held.aclose())
-            sentence = f'others have the lock "{name}": `raftctl locks` shows who'
+            sentence = f'the lock "{name}" is already held: run `raftctl locks` to see the holder'
             raise Failure(sentence, ExitCode.LOCK_TAKEN)
     except LeaseLost as error:
         sentence = f"lost its place in the queue: {error.reason}; {command[0]} was not started"
         raise Failure(sentence, ExitCode.LOCK_LOST) from error
-    except OutcomeUnknown as error:  # if there is a lease now, it ends
-        sentence = "no quorum: there was no answer in time; `raftctl status` shows who is missing"
+    except OutcomeUnknown as error:  # if a lease was granted, it will expire
+        sentence = (
+            "no quorum: the request timed out; run `raftctl status` to see which nodes are down"
+        )
         raise Failure(sentence, ExitCode.NO_QUORUM) from error
     except CallFailed as error:
         raise failure.of_call_failed(error) from error

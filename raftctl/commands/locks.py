@@ -39,12 +39,12 @@ raftctl locks break backup --reason 'it hangs'
 @click.group(cls=Group, invoke_without_command=True, examples=_EXAMPLES)
 @click.pass_context
 def locks(ctx: click.Context) -> None:
-    """Show who has a lock, since when, and who waits.
+    """List distributed locks with their holders and waiters.
 
-    A process is shown by its number on its host, and its name. For `raftctl lock`, this is the
-    number of raftctl itself: if you end that, its command ends, too.
+    PROCESS is the process ID on the client's host, and the process name. For `raftctl lock`, the ID
+    is that of raftctl itself; terminating that process also terminates its command.
 
-    The locks of units are only in the JSON, because `raftctl units` shows them better.
+    The locks of elected services appear only in the JSON output. Use `raftctl units` to view them.
     """
     if ctx.invoked_subcommand is not None:
         return
@@ -60,7 +60,7 @@ def locks(ctx: click.Context) -> None:
         rows = [[Cell(text) for text in _row(each)] for each in shown]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
     else:
-        printer.lines(["nobody has a lock"])
+        printer.lines(["no locks are held"])
 
 
 @locks.command(examples="raftctl locks check backup 42 || exit")
@@ -70,14 +70,15 @@ def locks(ctx: click.Context) -> None:
 def check(session: Session, name: str, token: int) -> None:
     """Check that the lock NAME is still held with TOKEN.
 
-    Ends with 8 if somebody else has it, and with 5 if nobody has. A check can be out of date a
-    moment later. To change a key only if the lock is held, use `raftctl kv put --held`.
+    Exits with status 8 if the lock is held with another token, and with status 5 if it is not held.
+    The result can be outdated as soon as it is printed. To write a key only while the lock is held,
+    use `raftctl kv put --held`.
     """
     holders = _holders(session, name)
     holder = next((each for each in holders if each["token"] == token), holders[0])
     who = units.who(holder["uid"], holder["node"], holder.get("client"))
     if holder["token"] != token:
-        sentence = f'{who} has the lock "{name}", with token {holder["token"]}'
+        sentence = f'{who} holds the lock "{name}" with token {holder["token"]}'
         raise Failure(sentence, ExitCode.COMPARE_FAILED)
     if session.json:
         session.printer.json(_as_json(holder))
@@ -87,18 +88,23 @@ def check(session: Session, name: str, token: int) -> None:
 
 @locks.command("break", examples="raftctl locks break backup --reason 'it hangs'")
 @click.argument("name", shell_complete=complete_locks)
-@click.option("--reason", required=True, metavar="TEXT", help="The holder is told this.")
+@click.option("--reason", required=True, metavar="TEXT", help="The reason to report to the holder.")
 @click.option(
-    "--token", type=click.IntRange(min=1), metavar="N", help="Only if it is held with this token."
+    "--token",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Break the lock only if it is held with this token.",
 )
 @pass_session
 def break_(session: Session, name: str, reason: str, token: int | None) -> None:
-    """Make the holder of the lock NAME give it back.
+    """Force the holder of the lock NAME to release it.
 
-    `raftctl lock` stops its command, and the lock is free when that has ended. If the holder does
-    not answer, its lease ends after about 16 seconds. The log shows who has broken the lock.
+    If the holder is `raftctl lock`, it stops its command, and releases the lock when the command
+    has exited. If the holder does not respond, its lease expires after about 16 seconds. The log
+    records who broke the lock.
 
-    If several have the lock (lock --max), all must give it back, or only the one with --token.
+    If the lock has several holders (lock --max), all of them must release it, unless you select one
+    with --token.
     """
     holders = [each for each in _holders(session, name) if token in {None, each["token"]}]
     if not holders:
@@ -111,7 +117,7 @@ def break_(session: Session, name: str, reason: str, token: int | None) -> None:
             session.printer.json(_as_json({**holder, "closed": reason}))
         else:
             who = units.who(holder["uid"], holder["node"], holder.get("client"))
-            session.printer.lines([f"{who} must give the lock back, within 16 s"])
+            session.printer.lines([f"{who} must release the lock within 16 s"])
 
 
 def _claims(session: Session, **parameters: str) -> list[Claim]:
@@ -124,7 +130,7 @@ def _holders(session: Session, name: str) -> list[Claim]:
     """Return the claims that hold the lock. Raises Failure if it is not held."""
     claims = _claims(session, lock=encoding.wire(encoding.argument(name, "NAME", base64=False)))
     if not claims:
-        sentence = f'nobody has the lock "{name}": `raftctl locks` lists all locks'
+        sentence = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
         raise Failure(sentence, ExitCode.NOT_FOUND)
     return [each for each in claims if not each["before"]]
 

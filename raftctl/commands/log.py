@@ -36,7 +36,7 @@ raftctl log info
 
 @click.group(cls=Group, examples=_EXAMPLES)
 def log() -> None:
-    """Show this node's log."""
+    """Inspect this node's Raft log."""
 
 
 @log.command(
@@ -46,32 +46,37 @@ def log() -> None:
     raftctl log tail -f -o json | jq 'select(.kind == "configuration")'
     """
 )
-@click.option("-n", "--lines", type=click.IntRange(min=0), metavar="N", help="Show N entries (10).")
-@click.option("-f", "--follow", is_flag=True, help="Continue with new entries until Ctrl-C.")
+@click.option(
+    "-n", "--lines", type=click.IntRange(min=0), metavar="N", help="Show N entries (default: 10)."
+)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @click.option(
     "--from",
     "first",
     type=click.IntRange(min=1),
     metavar="INDEX",
-    help="Start at INDEX. Without -n, show everything from there.",
+    help="Start at INDEX. Without -n, show all entries from there.",
 )
-@click.option("--all", "everything", is_flag=True, help="Also entries of kind check.")
+@click.option("--all", "everything", is_flag=True, help="Include entries of kind check.")
 @pass_session
 def tail(
     session: Session, lines: int | None, follow: bool, first: int | None, everything: bool
 ) -> int:
-    """Show the newest entries, oldest first.
+    """Show the most recent log entries, oldest first.
 
-    STATE is uncommitted (only known to be in this log), committed (a majority has it), applied (the
-    state machine has it, too) or truncated (struck out: a new leader has replaced it). With -f on a
-    terminal, the state changes in place. Elsewhere, an entry is printed again when its state
-    changes. WHO is the user who made the call, and the node that received it. -o json prints one
-    object per line.
+    STATE is uncommitted (not yet known to be on a majority), committed (stored on a majority),
+    applied (also executed by the state machine) or truncated (replaced by a new leader, and shown
+    struck out). With -f on a terminal, the state is updated in place. Otherwise, -f prints an entry
+    again when its state changes.
 
-    Nodes compare their state with entries of kind check. Only --all shows them.
+    WHO is the user who made the request, and the node that received it. -o json prints one object
+    per line.
+
+    Nodes use entries of kind check to verify that their state is consistent. These entries are
+    hidden unless you specify --all.
     """
     if follow and first is not None and lines is not None:
-        raise click.UsageError("-f shows all entries from INDEX on: leave out -n or --from.")
+        raise click.UsageError("-f shows all entries from INDEX on: omit -n or --from.")
     hidden = set() if everything else _HIDDEN
     sink = _sink(session, redraw=follow)
     if not follow:
@@ -85,13 +90,15 @@ def tail(
 
 @log.command(examples="raftctl log show 42")
 @click.argument("index", type=click.IntRange(min=1))
-@click.option("--full", is_flag=True, help=f"Show more than {_SHOWN_BYTES} bytes of payload.")
+@click.option(
+    "--full", is_flag=True, help=f"Show the whole payload, not only the first {_SHOWN_BYTES} bytes."
+)
 @pass_session
 def show(session: Session, index: int, full: bool) -> None:
-    """Show one entry in full.
+    """Show the details of one log entry.
 
-    Shows all its fields, and its payload as text or as a hex dump. Ends with 5 if this node's log
-    does not have the entry, or no longer has it.
+    Prints all fields of the entry, and its payload as text or as a hex dump. Exits with status 5 if
+    the entry is not, or no longer, in this node's log.
     """
     answer = session.call(f"{NODE}.GetLogEntry", {"index": index})
     printer = session.printer
@@ -112,9 +119,9 @@ def show(session: Session, index: int, full: bool) -> None:
 @log.command()
 @pass_session
 def info(session: Session) -> None:
-    """Show the extent of this node's log, and its files.
+    """Show the index range and the files of this node's log.
 
-    ENTRIES and TERMS of a file do not include entries that were replaced later.
+    A file's ENTRIES and TERMS do not include entries that were replaced later.
     """
     answer: LogInfo = session.call(f"{NODE}.GetLogInfo")["info"]
     printer = session.printer
@@ -196,7 +203,7 @@ def _follow(
     except Failure as failure:
         if failure.code is not ExitCode.NO_DAEMON:
             raise
-        again = f"raftctl log tail -f --from {newest} goes on when it is back"
+        again = f"when it is back, resume with `raftctl log tail -f --from {newest}`"
         raise Failure(f"{failure}; {again}", failure.code) from failure
 
 

@@ -39,10 +39,10 @@ _REMOVE = "raftctl members remove node3 --dry-run"
 @click.group(cls=Group, invoke_without_command=True, examples=f"raftctl members\n{_ADD}\n{_REMOVE}")
 @click.pass_context
 def members(ctx: click.Context) -> None:
-    """Show or change the members of the cluster.
+    """List, add, remove and replace cluster members.
 
-    Only one change is possible at a time. The cluster keeps working meanwhile. Every node can carry
-    out these commands.
+    The cluster stays available during a membership change. Only one change can be in progress at a
+    time. You can run these commands on any node.
     """
     if ctx.invoked_subcommand is None:
         _show(ctx.ensure_object(Session))
@@ -51,7 +51,7 @@ def members(ctx: click.Context) -> None:
 @members.command("list", examples=_LIST)
 @pass_session
 def list_members(session: Session) -> None:
-    """List the members: address, role, contact."""
+    """List the members with address, role and last contact."""
     _show(session)
 
 
@@ -77,10 +77,12 @@ def _show(session: Session) -> None:
 def _changes(command: F) -> F:
     """Add the options that all membership changes share."""
     dry_run = click.option(
-        "--dry-run", is_flag=True, help="Only show what would change. Ends with 6 if refused."
+        "--dry-run",
+        is_flag=True,
+        help="Only show what would change. Exits with status 6 if the change would be refused.",
     )
     force = click.option(
-        "--force", is_flag=True, help="Do it even if the cluster then has no quorum for a while."
+        "--force", is_flag=True, help="Proceed even if the cluster temporarily loses its quorum."
     )
     return dry_run(force(command))
 
@@ -91,25 +93,26 @@ def _changes(command: F) -> F:
 @click.option(
     "--voter/--learner",
     default=True,
-    help="A learner receives all data but does not vote. Default: a voter.",
+    help="Add a voter (default), or a learner, which replicates all data but does not vote.",
 )
 @_changes
 @pass_session
 def add(session: Session, /, name: str, address: str, voter: bool, **options: bool) -> None:
-    """Admit a new member at ADDRESS.
+    """Add a new member at ADDRESS.
 
-    If the members have their own keys, ADDRESS is HOST or HOST:PORT. The command prints a token for
-    `raftd join` on the new host.
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
+    token for `raftd join` on the new host.
 
-    Otherwise it prints the configuration file for the new host, and ADDRESS is tls+tcp://HOST:PORT,
-    or tcp://HOST:PORT without encryption: then anyone who can reach the port can change everything.
+    Otherwise, the command prints the configuration file for the new host, and ADDRESS is
+    tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and anyone who
+    can reach the port has full control of the cluster.
 
-    The new member is a learner until it has caught up, and then becomes a voter (not with
-    --learner).
+    The new member starts as a learner. Unless you specify --learner, it is promoted to a voter when
+    it has caught up.
     """
-    done = "{name} is admitted; it becomes a voter when it runs and has caught up"
+    done = "added {name}; it becomes a voter when it is running and has caught up"
     if not voter:
-        done = "{name} is admitted as a learner"
+        done = "added {name} as a learner"
     _change(session, "add", name, done, address=address, learner=not voter, **options)
 
 
@@ -118,7 +121,7 @@ def add(session: Session, /, name: str, address: str, voter: bool, **options: bo
 @_changes
 @pass_session
 def promote(session: Session, /, name: str, **options: bool) -> None:
-    """Make a learner a voter, once it has caught up."""
+    """Promote a learner to a voter once it has caught up."""
     _change(session, "promote", name, "{name} becomes a voter when it has caught up", **options)
 
 
@@ -127,9 +130,9 @@ def promote(session: Session, /, name: str, **options: bool) -> None:
 @_changes
 @pass_session
 def demote(session: Session, /, name: str, **options: bool) -> None:
-    """Make a voter a learner.
+    """Demote a voter to a learner.
 
-    It goes on to receive all data, but does not vote.
+    The member continues to replicate all data, but no longer votes.
     """
     _change(session, "demote", name, "{name} is a learner", **options)
 
@@ -139,13 +142,17 @@ def demote(session: Session, /, name: str, **options: bool) -> None:
 @_changes
 @pass_session
 def remove(session: Session, /, name: str, **options: bool) -> None:
-    """Remove a member, dead or alive. If it leads, it hands over.
+    """Remove a member from the cluster.
 
-    Its data directory cannot be used again. To bring the node back, add it again and start it with
-    an empty directory. If the members have their own keys, its host is locked out at once.
+    The member can be running or down. If it is the leader, it transfers leadership. If the members
+    have their own keys, its host loses access to the cluster immediately.
 
-    Its units (see `raftctl units`) first get 30 seconds, or the time of --timeout, to move to other
-    nodes. Then it is removed in any case, and the command names those that stay.
+    The member's elected services (see `raftctl units`) first get 30 seconds, or the time set with
+    --timeout, to switch over to other nodes. The member is then removed regardless, and the command
+    lists the services that did not move.
+
+    The member's data directory cannot be reused. To bring the node back, add it again and start it
+    with an empty data directory.
     """
     _change(session, "remove", name, "{name} is removed", **options)
 
@@ -157,18 +164,19 @@ def remove(session: Session, /, name: str, **options: bool) -> None:
 @_changes
 @pass_session
 def replace(session: Session, /, old: str, new: str, address: str, **options: bool) -> None:
-    """Replace the member OLD by NEW, at ADDRESS.
+    """Replace the member OLD with NEW at ADDRESS.
 
-    If the members have their own keys, ADDRESS is HOST or HOST:PORT. The command prints a token for
-    `raftd join` on the new host.
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
+    token for `raftd join` on the new host.
 
-    Otherwise it prints the configuration file for the new host, and ADDRESS is tls+tcp://HOST:PORT,
-    or tcp://HOST:PORT without encryption: then anyone who can reach the port can change everything.
+    Otherwise, the command prints the configuration file for the new host, and ADDRESS is
+    tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and anyone who
+    can reach the port has full control of the cluster.
 
-    NEW is a learner until it has caught up. Then it becomes a voter and OLD is removed, in one
-    step.
+    NEW starts as a learner. When it has caught up, a single membership change promotes NEW to a
+    voter and removes OLD.
     """
-    done = f"{new} is admitted; it replaces {{name}} when it runs and has caught up"
+    done = f"added {new}; it replaces {{name}} when it is running and has caught up"
     _change(session, "replace", old, done, new_name=new, address=address, **options)
 
 
@@ -180,13 +188,13 @@ def replace(session: Session, /, old: str, new: str, address: str, **options: bo
 def set_address(session: Session, /, name: str, address: str, **options: bool) -> None:
     """Change the address of a member.
 
-    ADDRESS is tls+tcp://HOST:PORT, or tcp://HOST:PORT without encryption: then anyone who can reach
-    the port can change everything.
+    ADDRESS is tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and
+    anyone who can reach the port has full control of the cluster.
 
-    The node itself listens at the address in its configuration file. So first change that file,
-    then run this command, then restart the node.
+    The node listens on the address in its own configuration file. Edit that file first, then run
+    this command, and then restart the node.
     """
-    done = f"the other nodes now call {{name}} at {address}"
+    done = f"the other nodes now connect to {{name}} at {address}"
     _change(session, "set_address", name, done, address=address, **options)
 
 
@@ -194,13 +202,14 @@ def set_address(session: Session, /, name: str, address: str, **options: bool) -
 @click.argument("file", type=click.Path())
 @pass_session
 def revoke(session: Session, /, file: str) -> None:
-    """Make all nodes reject the revoked certificates in FILE.
+    """Distribute a certificate revocation list to all nodes.
 
-    FILE is the crl.pem that `raftd certificates --revoke NAME` has made. Do this when a host with a
-    certificate was removed, lost or sold, so that nobody can use the certificate. No node needs a
-    restart, and a node that is down gets the list as soon as it is back.
+    FILE is the crl.pem that `raftd certificates --revoke NAME` creates. Revoke a host's certificate
+    when the host is removed, lost or decommissioned, so that nobody can use the certificate to
+    access the cluster. No restart is required. A node that is down receives the list when it
+    reconnects.
     """
-    remedy = "give the file crl.pem that `raftd certificates --revoke` writes"
+    remedy = "specify the file crl.pem that `raftd certificates --revoke` writes"
     revoked = pem_file.read(file, pem.REVOCATION_LIST, remedy, ExitCode.REFUSED)
     parameters = {"revoked": revoked, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RevokeCertificates", parameters, changes=True)
@@ -259,7 +268,7 @@ def _change(session: Session, action: str, name: str, done: str, **parameters: A
             members_keys.say_token(session, given["name"], token)
     refused = change.get("refused")
     if refused and change.get("index") is None and not change["already"]:
-        insist = "; --force does it anyway" if change["forcible"] else ""
+        insist = "; use --force to override" if change["forcible"] else ""
         raise Failure(f"refused: {refused}{insist}", ExitCode.REFUSED)
 
 
@@ -271,7 +280,7 @@ def _lines(session: Session, change: Change, notes: list[str], done: str) -> lis
     lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
     if change.get("index") is not None:
         return [*lines, clean(done)]
-    return lines if change.get("refused") else [*lines, "nothing was done (--dry-run)"]
+    return lines if change.get("refused") else [*lines, "nothing was changed (--dry-run)"]
 
 
 def _to_stderr(lines: list[str]) -> None:

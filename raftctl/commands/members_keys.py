@@ -17,11 +17,13 @@ from raftd.client.protocol import NODE
 @click.argument("name", shell_complete=complete_members)
 @pass_session
 def token(session: Session, /, name: str) -> None:
-    """Print a new token for `raftd join`.
+    """Print a new join token for `raftd join`.
 
-    The earlier token of NAME stops working. If NAME has joined already, the token admits nobody: it
-    only tells NAME the certificates of the other members. That helps a node that was off while all
-    of them were replaced, and needs no quorum.
+    The previous token for NAME is revoked.
+
+    If NAME has already joined, the token cannot be used to join. It only provides NAME with the
+    current certificates of the other members, and does not require a quorum. Use it to reconnect a
+    node that was offline while all other members were replaced.
     """
     parameters = {"name": name, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.NewToken", parameters, changes=True)
@@ -29,7 +31,7 @@ def token(session: Session, /, name: str) -> None:
         session.printer.json(answer)
         return
     if answer["joined"]:
-        only = "has joined already: this token only updates its list of certificates"
+        only = "has already joined: this token only updates its list of certificates"
         print(clean(name), only, file=sys.stderr)
     say_token(session, name, answer["token"])
 
@@ -44,10 +46,10 @@ def say_token(session: Session, name: str, text: str) -> None:
 @click.command(cls=Command, examples="raftctl members renew")
 @pass_session
 def renew(session: Session) -> None:
-    """Make all members replace their keys now.
+    """Rotate the keys and certificates of all members now.
 
-    They also do this once a year by themselves. It takes a few seconds, and the cluster keeps
-    working. It waits while a member is off or a token is unused.
+    Members also rotate their keys automatically once a year. Rotation takes a few seconds, and the
+    cluster stays available. It is postponed while a member is down or a join token is unused.
     """
     _renew(session, first=False)
 
@@ -55,12 +57,14 @@ def renew(session: Session) -> None:
 @click.command("own-keys", cls=Command, examples="raftctl members own-keys")
 @pass_session
 def own_keys(session: Session) -> None:
-    """Change from a CA to keys that need no care.
+    """Migrate from a CA to automatically rotated member keys.
 
-    Each member makes its own key, and certificates from the CA stop working. Then hosts join with a
-    token, and `members remove` locks a host out. This cannot be undone.
+    Each member generates its own key, and certificates issued by the CA are no longer accepted.
+    Afterwards, new hosts join with a token, and `members remove` revokes a host's access. The
+    migration cannot be undone.
 
-    All members need tls+tcp:// addresses and raftd 0.2.0 or later. ca.key is not needed.
+    All members must have tls+tcp:// addresses and run raftd 0.2.0 or later. The CA's private key
+    (ca.key) is not required.
     """
     _renew(session, first=True)
 
@@ -71,8 +75,10 @@ def _renew(session: Session, *, first: bool) -> None:
     if session.json:
         session.printer.json(answer)
     elif answer.get("index") is None:
-        session.printer.lines(["nothing to do: the members have their own keys, or make them now"])
+        session.printer.lines(
+            ["nothing to do: the members already have their own keys, or are generating them"]
+        )
     else:
         session.printer.lines(
-            ["the members make new keys; `raftctl status` warns if one must wait"]
+            ["the members are generating new keys; `raftctl status` warns if a member has to wait"]
         )

@@ -85,12 +85,14 @@ def _sentence(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> s
         return f"{unit} has moved to {holder.node}"
     if holder.status.is_held:
         if not is_removed:
-            return f"{unit} is held on {node}: first `raftctl units resume {unit}`"
+            return f"{unit} is held on {node}: first run `raftctl units resume {unit}`"
         force = f"`raftctl units resume --force {unit}`"
-        return f"{unit} stays held on {node}: stop it there or power that host off, then {force}"
+        return (
+            f"{unit} stays held on {node}: stop it there or power that host off, then run {force}"
+        )
     if not is_removed:
-        return f"{unit} is on {node}: a removal interrupts it"
+        return f"{unit} is on {node}: removing the member interrupts it"
     return (
-        f"{unit} stays on {node} until its lease runs out; then it stops, and starts where"
+        f"{unit} stays on {node} until its lease expires; then it stops, and starts where"
         f" {agent_of(unit)} can start it"
     )

@@ -31,18 +31,19 @@ def fetch(session: Session) -> dict[str, Any]:
 @click.option(
     "--file",
     type=click.Path(dir_okay=False, readable=False, path_type=Path),
-    help="Replace this file atomically, readable for all users.",
+    help="Write the metrics to this file atomically, and make it world-readable.",
 )
 @pass_session
 def metrics(session: Session, file: Path | None) -> None:
-    """Print this node's metrics for Prometheus.
+    """Print this node's metrics in the Prometheus text format.
 
-    They are those of /metrics, but need no port: node_exporter's textfile collector can serve
-    them. The exit code is 0 if the node answers, also without a quorum.
+    These are the same metrics as at /metrics, but they do not require an HTTP port. Use --file to
+    export them through node_exporter's textfile collector. The exit status is 0 if the node
+    responds, even without a quorum.
     """
     if session.json:
         if file is not None:
-            raise click.UsageError("--file writes Prometheus' text format: leave out -o json.")
+            raise click.UsageError("--file writes the Prometheus text format: omit -o json.")
         session.printer.json({"metrics": fetch(session)["metrics"]})
         return
     from raftd.exposition import as_text  # noqa: PLC0415 - help and completion do not need it
@@ -59,7 +60,7 @@ def metrics(session: Session, file: Path | None) -> None:
 
 def _replace(file: Path, text: bytes) -> None:
     if file.is_symlink() or (file.exists() and not file.is_file()):
-        raise Failure(f"{file} is not a regular file: name one, or leave out --file")
+        raise Failure(f"{file} is not a regular file: specify a regular file, or omit --file")
     descriptor, name = tempfile.mkstemp(prefix=".raftd-", dir=file.parent)
     try:
         with os.fdopen(descriptor, "wb") as temporary:

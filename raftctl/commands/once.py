@@ -24,16 +24,16 @@ from raftctl.text import clean
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.keys import JOBS
 
-_NOTES = """Without COMMAND, it only says whether this host must run the job now: 0 yes, 123
-no, because it has run already, 255 unknown. With 0, the job counts as run. If
-there is no quorum, it tries again for a tenth of the period, but for at most 30
-seconds (--timeout).
+_NOTES = """Without COMMAND, the exit status reports whether this host must run the job now:
+0 means yes, 123 means that the job has already run, and 255 means unknown.
+Status 0 records the job as run. Without a quorum, the command retries for a
+tenth of the period, but for at most 30 seconds (see --timeout).
 
-A run counts from its beginning, whatever becomes of it. If it fails, or its
-host does, the job runs again in the next period, or with --retry at its next
-start on any host. If it takes longer than the period, or is repeated because
-its host is only cut off, the next run begins beside it. A job that takes a
-lock prevents that."""
+A run counts from the moment it starts, regardless of its result. If the job or
+its host fails, the job runs again in the next period or, with --retry, the next
+time that any host starts it. Two runs can overlap if a run takes longer than
+the period, or if it is retried while its host is partitioned but still running.
+To prevent overlapping runs, make the job acquire a lock."""
 
 
 class _Once(Runner):
@@ -58,7 +58,7 @@ class _Once(Runner):
     type=ttl.seconds,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="The period, such as 20h. Choose a bit less than the timer has.",
+    help="The period, such as 20h. Choose slightly less than the timer's interval.",
 )
 @click.option(
     "--retry",
@@ -66,21 +66,23 @@ class _Once(Runner):
     type=click.IntRange(0, 1000),
     default=0,
     metavar="N",
-    help="Let later starts repeat a failed or lost run, N times in a period (0).",
+    help="Let later invocations retry a failed or lost run, up to N times per period (default: 0).",
 )
 @click.option(
     "--install",
     metavar="UNIT",
     shell_complete=complete_services,
-    help="Let systemd ask this command before it starts UNIT.",
+    help="Install a systemd drop-in that starts UNIT only if the job is due.",
 )
 @click.option(
     "--uninstall",
     metavar="UNIT",
     shell_complete=complete_services,
-    help="Let systemd start UNIT on every host again.",
+    help="Remove the drop-in, so that UNIT runs on every host again.",
 )
-@click.option("--ended", is_flag=True, help="Record the end of a service, in ExecStopPost=.")
+@click.option(
+    "--ended", is_flag=True, help="Record the result of a service (used in ExecStopPost=)."
+)
 @pass_session
 def once(
     session: Session,
@@ -92,13 +94,14 @@ def once(
     uninstall: str | None,
     ended: bool,
 ) -> int:
-    """Run the job NAME on one host of the cluster, once in a period.
+    """Run a scheduled job on only one host per period.
 
-    Give it the same timer or the same line in crontab on all hosts. The host that is first runs
-    COMMAND, and the others do nothing. `raftctl jobs` shows where and how it ran.
+    Schedule the job NAME with the same systemd timer or crontab line on all hosts. The first host
+    to start it runs COMMAND, and the other hosts skip it. `raftctl jobs` shows where the job ran,
+    and its result.
 
-    For a service of systemd, use --install on all hosts. NAME is then the name of the service,
-    unless you give another one. The service fails if a host cannot tell whether it may run it.
+    For a systemd service, run this command with --install on all hosts. NAME then defaults to the
+    name of the service. The service fails if a host cannot determine whether the job is due.
     """
     if uninstall is not None:
         _uninstall(session, full_name(uninstall))
@@ -107,9 +110,9 @@ def once(
         install = install and full_name(install)
         name = name if name is not None else (install or "").removesuffix(".service")
         if re.fullmatch(r"[\w:.@-]+", name, re.ASCII) is None:
-            raise click.UsageError("Give a NAME of letters, digits and any of _ : . @ -")
+            raise click.UsageError("Specify a NAME of letters, digits and any of _ : . @ -")
         if every is None:
-            raise click.UsageError("Give the period: --every TIME.")
+            raise click.UsageError("Specify the period with --every TIME.")
     if install is not None:
         _install(session, install, name, every, retries)
         return ExitCode.OK
@@ -124,7 +127,7 @@ def once(
         return _run(job, run, command)
     if last is None:
         if session.printer.terminal:  # not in scripts and crontabs
-            session.printer.lines([f"{name} is due: run it now, because it counts as run"])
+            session.printer.lines([f"{name} is due and is now recorded as run: run it now"])
         return ExitCode.OK
     return _skip(name, last, has_command=bool(command))
 
@@ -138,12 +141,12 @@ def _skip(name: str, last: Run, *, has_command: bool) -> int:
 
 
 def _not_due(name: str, last: Run) -> str:
-    sentence = f"{name} is not due: {last.node} has run it at {units.moment(last.started_ms)}"
+    sentence = f"{name} is not due: {last.node} ran it at {units.moment(last.started_ms)}"
     if not last.has_failed:
         return sentence
-    how = f"is lost ({last.lost})" if last.lost else f"has failed ({last.result})"
+    how = f"was lost ({last.lost})" if last.lost else f"failed ({last.result})"
     return (
-        f"{sentence}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or"
+        f"{sentence}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or run"
         f" `raftctl kv delete {JOBS}{name}` and start it again"
     )
 
@@ -187,7 +190,7 @@ def _end(job: Job, run: str, result: str) -> None:
     try:
         job.end(run, result)
     except Failure as failure:
-        _warn(f"the end of the job is not recorded: {failure}")
+        _warn(f"cannot record the result of the job: {failure}")
 
 
 def _result() -> str:

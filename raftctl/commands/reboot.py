@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from raftctl.answers import Status
 
 _PAUSE_S = 5.0
-_NOTES = f"""After a reboot, {TIMER} has the host go on: it runs
-`raftctl reboot --when-needed` every ten minutes. So it must be enabled on each
-host: systemctl enable --now {TIMER}"""
+_NOTES = f"""{TIMER} runs `raftctl reboot --when-needed` every ten minutes,
+which also passes the turn to the next host after a reboot. You must therefore
+enable the timer on every host: systemctl enable --now {TIMER}"""
 
 
 @click.command(
@@ -41,45 +41,49 @@ host: systemctl enable --now {TIMER}"""
     raftctl reboot --status
     """,
 )
-@click.option("--when-needed", is_flag=True, help="Only if /run/reboot-required exists.")
+@click.option("--when-needed", is_flag=True, help="Reboot only if /run/reboot-required exists.")
 @click.option(
     "--window",
     "hours",
     type=window.parse,
     metavar="FROM-TO",
     shell_complete=window.complete,
-    help="Only at this time of the day, such as 02:00-05:00, or never.",
+    help="With --when-needed, reboot only in this maintenance window (local time), such as"
+    " 02:00-05:00, or never.",
 )
 @click.option(
     "--wait",
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up after waiting this long, such as 1h. With --when-needed: 0.",
+    help="Wait at most this long, such as 1h (default: no limit, or 0 with --when-needed).",
 )
-@click.option("--status", "shows", is_flag=True, help="Only show whose turn it is.")
+@click.option(
+    "--status", "shows", is_flag=True, help="Show which host's turn it is, without rebooting."
+)
 @click.pass_context
 def reboot(
     ctx: click.Context, when_needed: bool, hours: Window | None, wait: int | None, shows: bool
 ) -> None:
-    """Reboot this host when no other one does.
+    """Reboot this host safely, as part of a rolling reboot.
 
-    Hosts reboot one after the other. raftctl waits until it is the turn of this host, and refuses
-    if the cluster could not write without it. Then it drains the host, as `raftctl drain` does, and
-    reboots it. It also waits for dpkg, for jobs of `raftctl once` and shutdown inhibitors, and
-    while a unit of this host is held or has no working standby, or while this host has the only
-    current copy of a replicated disk.
+    Hosts reboot one at a time. The command waits for this host's turn, drains the node as `raftctl
+    drain` does, and reboots the host. It refuses to reboot if the cluster would lose its quorum.
 
-    The next host gets its turn when this one has caught up with the others, and all programs in
-    /etc/raftd/healthy.d succeed. If that takes more than half an hour, `raftctl reboot` fails on
-    the other hosts, and `raftctl status` reports it.
+    The command also waits for dpkg, jobs of `raftctl once` and shutdown inhibitors. It waits while
+    a service on this host is in maintenance mode or has no working standby, and while this host has
+    the only current copy of a replicated disk.
+
+    The next host gets its turn when this node has caught up and all health checks in
+    /etc/raftd/healthy.d succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the
+    other hosts, and `raftctl status` reports the problem.
     """
     session = ctx.ensure_object(Session)
     if shows:
         _show(session)
         return
     if hours is not None and not when_needed:
-        raise click.UsageError("--window is for --when-needed.")
+        raise click.UsageError("--window requires --when-needed.")
     host = Host()
     _check(host, when_needed=when_needed)
     say = partial(say_event, session)
@@ -96,18 +100,18 @@ def reboot(
 
 def _check(host: Host, *, when_needed: bool) -> None:
     if os.geteuid() != 0:
-        sentence = "not permitted: only root may reboot this host; use sudo"
+        sentence = "not permitted: only root can reboot this host; use sudo"
         raise Failure(sentence, ExitCode.NOT_PERMITTED)
     if not when_needed and not host.comes_back():
-        sentence = f"refused: {TIMER} is off, so no other host could reboot after this one"
-        raise Failure(f"{sentence}: `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
+        sentence = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
+        raise Failure(f"{sentence}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
 
 
 def _why_not(host: Host, hours: Window | None) -> str | None:
     if not host.needs_reboot():
-        return "this host needs no reboot"
+        return "this host does not need a reboot"
     if hours is not None and not hours.contains(host.time()):
-        return "this host needs a reboot, but not at this time of the day"
+        return "this host needs a reboot, but is outside its maintenance window"
     return None
 
 
@@ -151,6 +155,6 @@ def _show(session: Session) -> None:
         found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
         session.printer.json({"turn": found})
     elif turn is None:
-        session.printer.lines(["no host has the turn to reboot"])
+        session.printer.lines(["no reboot is in progress"])
     else:
         session.printer.lines([clean(turns.describe(turn, status))])

@@ -12,13 +12,14 @@ from raftd.client.protocol import NODE
 @click.command(cls=Command, examples="raftctl --node node1 reload")
 @pass_session
 def reload(session: Session) -> None:
-    """Make the daemon read its log levels and certificates again.
+    """Reload the node's log levels and certificates.
 
-    The log levels are in its configuration file. All other settings need a restart. If a file
-    cannot be used, the command fails, and the node keeps what it had.
+    The log levels are read from the node's configuration file. All other settings require a
+    restart. If a file is invalid or unreadable, the command fails, and the node keeps its current
+    settings.
     """
     answer = session.call(f"{NODE}.Reload", changes=True)
     if session.json:
         session.printer.json(answer)
     else:
-        session.printer.lines(["log levels and certificates have been read again"])
+        session.printer.lines(["reloaded log levels and certificates"])

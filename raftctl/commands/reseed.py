@@ -13,10 +13,10 @@ from raftd.client.protocol import SNAPSHOTS
 @click.command(cls=Command, examples="raftctl --node node2 reseed")
 @pass_session
 def reseed(session: Session) -> None:
-    """Replace this node's state by the leader's.
+    """Resynchronize a diverged node from the leader.
 
-    Use this if a node reports that its state differs from the cluster's. The node keeps its term,
-    vote and log, deletes its keys and values, and copies the leader's.
+    Use this command if a node reports that its state has diverged from the cluster's. The node
+    discards its keys and values, and copies them from the leader. It keeps its term, vote and log.
     """
     session.timeout = session.timeout or 3600.0
     answer = session.call(f"{SNAPSHOTS}.Reseed", changes=True)["snapshot"]

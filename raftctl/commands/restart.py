@@ -25,27 +25,27 @@ from raftd.client import discovery as sockets
     type=ttl.seconds_or_0,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Give up after waiting this long for other hosts, such as 2min.",
+    help="Wait at most this long for other hosts, such as 2min.",
 )
 @pass_session
 def restart(session: Session, wait: int | None) -> None:
-    """Restart this host's node when that is safe.
+    """Restart the local node safely, as part of a rolling restart.
 
-    The command waits until no other node restarts or reboots, so you can run it on all hosts at the
-    same time. It then restarts raftd@NODE, and waits until the node has caught up. Elected services
-    keep running.
+    The command waits until no other node is restarting or rebooting, so you can run it on all hosts
+    at the same time. It then restarts raftd@NODE, and waits until the node has caught up. Elected
+    services keep running.
 
-    The exit status is 6 if the node was not restarted: the cluster could not write without it, a
-    service on this host has a very short ttl on a lease from before the upgrade to 0.4, or --wait
-    has passed. It is 1 if the node does not work after the restart.
+    The exit status is 6 if the node was not restarted. This happens if the cluster would lose its
+    quorum, if a service on this host has a very short ttl on a lease from before the upgrade to
+    0.4, or if --wait times out. The exit status is 1 if the node is not healthy after the restart.
     """
     if os.geteuid() != 0:
-        sentence = "not permitted: only root may restart a node; use sudo"
+        sentence = "not permitted: only root can restart a node; use sudo"
         raise Failure(sentence, ExitCode.NOT_PERMITTED)
     unit, host, say = _unit(session), Host(), partial(say_event, session)
 
     def step() -> None:
-        say("restarted", f"{restart_node(session, host, unit)} has restarted and works")
+        say("restarted", f"{restart_node(session, host, unit)} has restarted and is healthy")
 
     if (reason := wait_for_turn(host, step, say, wait, pause_s=1.0)) is not None:
         raise Failure(f"refused: {reason}", ExitCode.REFUSED)

@@ -39,15 +39,16 @@ _SAVE_WAIT_S, _TAKE_WAIT_S = 10.0, 1.0
 
 @click.group(cls=Group, examples=_EXAMPLES)
 def snapshot() -> None:
-    """Take, save and check snapshots of the state."""
+    """Back up and restore the cluster, and manage snapshots."""
 
 
 @snapshot.command(examples="raftctl snapshot take")
 @pass_session
 def take(session: Session) -> None:
-    """Take a snapshot now, on this node.
+    """Take a snapshot on this node now.
 
-    The daemon takes one by itself whenever its log has grown enough. Writes go on meanwhile.
+    The node also takes a snapshot automatically whenever its log has grown enough. Taking a
+    snapshot does not block writes.
     """
     answer, _ = _take(session, _TAKE_WAIT_S)
     if session.json:
@@ -83,13 +84,13 @@ def _take(session: Session, wait_s: float) -> tuple[dict[str, Any], str | None]:
 @snapshot.command("list", examples="raftctl snapshot list")
 @pass_session
 def list_snapshots(session: Session) -> None:
-    """List the snapshots that this node has."""
+    """List the snapshots stored on this node."""
     found = session.call(f"{SNAPSHOTS}.List")["snapshots"]
     if session.json:
         session.printer.json({"snapshots": found})
         return
     if not found:
-        session.printer.lines(["no snapshot yet: the log has everything from its first entry on"])
+        session.printer.lines(["no snapshot yet: the log still contains all entries"])
         return
     rows = [
         [
@@ -107,21 +108,23 @@ def list_snapshots(session: Session) -> None:
 
 @snapshot.command(examples="raftctl snapshot save /backup/raftd-$(date +%F)")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--newest", is_flag=True, help="Save the last snapshot, which may be stale.")
+@click.option(
+    "--newest", is_flag=True, help="Save the most recent existing snapshot, which may be stale."
+)
 @pass_session
 def save(session: Session, file: Path, newest: bool) -> None:
-    """Save the current state to FILE.
+    """Save a backup of the cluster's current state to FILE.
 
     The backup contains every write that was acknowledged before this command started. If the node
     cannot reach a quorum and catch up within 10 seconds, the command saves what the node has, warns
     that the backup may be stale, and still exits with status 0. With `-o json`, check `stale`.
 
-    FILE must not exist. It appears only when it is complete. It is a SQLite database that also
-    contains the id of the cluster and the number of the last entry. `raftctl snapshot restore`
-    starts a new cluster from it.
+    FILE must not exist, and appears only when the backup is complete. It is a SQLite database that
+    also records the cluster ID and the index of the last log entry. To create a new cluster from
+    the backup, run `raftctl snapshot restore`.
     """
     if file.exists():
-        raise Failure(f"{file} exists already; choose another name")
+        raise Failure(f"{file} already exists; choose another name")
     if newest:
         stale_reason: str | None = "--newest omits the writes since the last snapshot"
     else:
@@ -135,16 +138,19 @@ def save(session: Session, file: Path, newest: bool) -> None:
         session.printer.json({"file": str(file), **about._asdict(), **staleness})
         return
     size = units.size(about.size)
-    session.printer.lines([f"saved all up to entry {about.last_included_index} to {file}, {size}"])
+    session.printer.lines(
+        [f"saved the state up to entry {about.last_included_index} to {file}, {size}"]
+    )
 
 
 @snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @pass_session
 def inspect(session: Session, file: Path) -> None:
-    """Check every byte of the backup FILE, and describe it.
+    """Verify the integrity of the backup FILE, and describe it.
 
-    This needs no daemon. Ends with 1 if FILE is damaged or not a backup.
+    The command checks the entire file, and does not require a running node. Exits with status 1 if
+    FILE is corrupt or is not a backup.
     """
     try:
         bar = download.Bar(file.stat().st_size)
@@ -164,9 +170,15 @@ def inspect(session: Session, file: Path) -> None:
 
 @snapshot.command(examples="raftctl snapshot restore /backup/raftd-2026-11-23")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--config", type=click.Path(), help="The configuration of this host's node.")
-@click.option("--members", metavar="NAME=ADDRESS,...", help="The members, if not those in FILE.")
-@click.option("--first-index", metavar="N", help="As the first host has printed it.")
+@click.option("--config", type=click.Path(), help="The configuration file of this host's node.")
+@click.option(
+    "--members",
+    metavar="NAME=ADDRESS,...",
+    help="The members of the new cluster (default: those in FILE).",
+)
+@click.option(
+    "--first-index", metavar="N", help="The index that the restore on the first host printed."
+)
 @pass_session
 def restore(
     session: Session,
@@ -175,17 +187,18 @@ def restore(
     members: str | None,
     first_index: str | None,
 ) -> None:
-    """Start a new cluster on this host from the backup FILE.
+    """Restore a cluster from the backup FILE (disaster recovery).
 
-    This runs `raftd restore`. The node must be stopped and have no data. Run this on one host
-    first: it prints what to do on the others. The exit codes are those of raftd(8), for example 65
-    if FILE is damaged or not a backup.
+    This runs `raftd restore`, which creates a new cluster from the backup. The node must be stopped
+    and have no data. Run the command on one host first; it prints the steps for the other hosts.
+
+    The exit statuses are those of raftd(8), for example 65 if FILE is corrupt or is not a backup.
     """
     del session
     beside = Path(sys.argv[0]).absolute().with_name("raftd")
     daemon = str(beside) if beside.exists() else shutil.which("raftd")
     if daemon is None:
-        raise Failure("there is no raftd on this host that could restore it")
+        raise Failure("cannot restore the backup: the raftd executable was not found on this host")
     chosen = ["--config", config] if config is not None else []
     chosen += ["--members", members] if members is not None else []
     chosen += ["--first-index", first_index] if first_index is not None else []

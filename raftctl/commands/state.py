@@ -21,39 +21,47 @@ if TYPE_CHECKING:
 
 _PAGE = 1000
 _EXAMPLES = """
-raftctl state --at 1041 app/               what app/ was then
-raftctl state --at 1041 --save /tmp/then   a backup as of then
+raftctl state --at 1041 app/               the keys under app/ at that point
+raftctl state --at 1041 --save /tmp/then   a point-in-time backup
 """
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("prefix", required=False, default="")
 @click.option(
-    "--at", required=True, type=click.IntRange(min=1), metavar="INDEX", help="After this entry."
+    "--at",
+    required=True,
+    type=click.IntRange(min=1),
+    metavar="INDEX",
+    help="Use the state after this log entry.",
 )
 @click.option(
     "--save",
     "file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Write everything to the backup FILE, from which a cluster can be restored.",
+    help="Save the entire state as a backup, from which you can restore a cluster.",
 )
-@click.option("--keys-only", is_flag=True, help="Show no values.")
-@click.option("--base64", is_flag=True, help="Keys and values are base64, in and out.")
+@click.option("--keys-only", is_flag=True, help="Show only the keys, without their values.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def state(
     session: Session, prefix: str, at: int, file: Path | None, keys_only: bool, base64: bool
 ) -> None:
-    """Show keys as they were in the past.
+    """Show or back up the keys as of a past log entry.
 
-    Shows all keys that start with PREFIX, as they were after entry INDEX. `raftctl log tail` shows
-    the entries. The node rebuilds this state from its snapshot and log, apart from the running
-    store. Ends with 5 if snapshot and log do not reach INDEX.
+    Lists the keys that start with PREFIX, as they were after the log entry INDEX. Run `raftctl log
+    tail` to find the index. With --save, the command creates a backup for point-in-time recovery.
+
+    The node rebuilds the state from its snapshot and log, without affecting the live store. Exits
+    with status 5 if the snapshot and log do not cover INDEX.
     """
     if file is not None:
         if file.exists():
-            raise Failure(f"{file} exists already; choose another name")
+            raise Failure(f"{file} already exists; choose another name")
         about = download.fetch(session, file, at)
-        session.printer.lines([f"saved all up to entry {at} to {file}, {units.size(about.size)}"])
+        session.printer.lines(
+            [f"saved the state up to entry {at} to {file}, {units.size(about.size)}"]
+        )
         return
     start = encoding.argument(prefix, "PREFIX", base64=base64)
     with tempfile.TemporaryDirectory(prefix="raftctl-") as directory:

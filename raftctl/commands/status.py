@@ -37,33 +37,39 @@ def fetch(session: Session) -> dict[str, Any]:
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
-@click.option("--check", "checks", is_flag=True, help="One line and exit code for monitoring.")
+@click.option(
+    "--check",
+    "checks",
+    is_flag=True,
+    help="Act as a monitoring plugin: print one line, and set the exit status.",
+)
 @pass_session
 def status(session: Session, checks: bool) -> int:
-    """Show whether the cluster can write, and how its members are.
+    """Show the health of the cluster and its members.
 
     \b
-    Can write     now, through any node; if not, why not
-    Leader        who leads, in which term, since when
-    Tolerates     how many more voters may fail until it cannot write
-    Safe to stop  which node may be stopped now without losing the quorum
+    Can write     whether the cluster accepts writes, and if not, why
+    Leader        the leader, its term, and when it was elected
+    Tolerates     how many more voters can fail without losing the quorum
+    Safe to stop  which nodes you can stop now without losing the quorum
 
-    Per member: CONTACT is when it last answered, MATCH the last index it is known to
-    share with the leader, BEHIND how many entries it lacks, LOG the indexes it stores.
+    For each member, CONTACT is when it last responded, MATCH is the last log index known to match
+    the leader's, BEHIND is its replication lag in entries, and LOG is the index range of its log.
 
-    Without a quorum, it shows what this node knows. The exit code is 0 if the cluster can write,
-    and 4 if it cannot.
+    Without a quorum, the command shows this node's view of the cluster. The exit status is 0 if the
+    cluster accepts writes, and 4 if it does not.
 
-    With --check it is that of a plugin for Nagios, Icinga or Checkmk:
+    With --check, the exit status is that of a Nagios, Icinga or Checkmk plugin:
 
     \b
-    0  ok        there is no finding (see `raftctl doctor`)
-    1  warning   the cluster can write, but something is wrong with a member,
-                 a service, a job, a reboot or a backup
-    2  critical  it cannot write, also while a leader is being elected; a
-                 service runs nowhere; or no node of this host answers
-    3  unknown   the node of this host cannot be asked, for instance because
-                 you lack the permission; or it cannot read the state of
+    0  ok        there are no findings (see `raftctl doctor`)
+    1  warning   the cluster accepts writes, but there is a problem with a
+                 member, a service, a job, a reboot or a backup
+    2  critical  the cluster does not accept writes (even briefly, during a
+                 leader election), a service is not running on any host, or
+                 the local node does not respond
+    3  unknown   the local node cannot be queried, for example because
+                 permission is denied, or it cannot read the state of
                  services and jobs
     """
     now_ms = time.time_ns() // 1_000_000
@@ -85,7 +91,7 @@ def _check(session: Session, now_ms: int) -> int:
     except Failure as failure:
         state, sentence = check.of_failure(failure)
     except (LookupError, TypeError):
-        state, sentence = check.State.UNKNOWN, "the daemon's answer makes no sense"
+        state, sentence = check.State.UNKNOWN, "the daemon sent an invalid response"
     if session.json:
         session.printer.json({"state": state.name.lower(), "reason": sentence})
     else:

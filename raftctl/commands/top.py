@@ -35,20 +35,26 @@ def _interval(text: str) -> float:
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.option(
-    "--interval", type=_interval, default="1s", metavar="TIME", help="Time between updates (1s)."
+    "--interval",
+    type=_interval,
+    default="1s",
+    metavar="TIME",
+    help="Time between updates (default: 1s).",
 )
 @click.option(
-    "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then end."
+    "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then exit."
 )
 @pass_session
 def top(session: Session, interval: float, count: int | None) -> None:
-    """Show members, load, latency, units and findings, live.
+    """Show a live dashboard of the cluster.
 
-    Rates and latencies are those of this host's node; entries/s counts the writes of the whole
-    cluster. A sparkline has one column for each update, and reaches from 0 to PEAK.
+    The dashboard shows members, load, latency, services and findings. Rates and latencies are
+    measured on the local node, except that entries/s counts the writes of the whole cluster. Each
+    sparkline has one column per update, and is scaled from 0 to PEAK.
 
-    The screen works without a quorum and while the node restarts. q or Ctrl-C ends it, with exit
-    code 0. Without a terminal, or with -o json, it prints one update.
+    The dashboard keeps working without a quorum and while the node restarts. Press q or Ctrl-C to
+    exit with status 0. Without a terminal, or with -o json, the command prints one update, unless
+    you specify --count.
     """
     printer, first = session.printer, Reading(fetch(session))
     frames = islice(_frames(session, first, interval), count or 1)

@@ -42,12 +42,14 @@ raftctl units move nginx node2
 @click.group(cls=Group, invoke_without_command=True, examples=_EXAMPLES)
 @click.pass_context
 def units(ctx: click.Context) -> None:
-    """Show which node runs which unit.
+    """Show and manage highly available services.
 
-    These are the systemd units that run on one host at a time. NEXT is the node that runs the unit
-    if this one cannot. To add UNIT, disable it on all hosts, and enable the service
-    raftd-elect@UNIT on each host that may run it. In the commands, UNIT may also be a floating IP
-    address.
+    An elected service is a systemd unit that runs on one host at a time and fails over
+    automatically. Without a subcommand, this command shows where each service runs. NEXT is the
+    standby that takes over in a failover.
+
+    To add a service, disable UNIT on all hosts, and enable raftd-elect@UNIT on each host that may
+    run it. In all subcommands, UNIT can also be a floating IP address (virtual IP).
     """
     if ctx.invoked_subcommand is not None:
         return
@@ -66,7 +68,7 @@ def units(ctx: click.Context) -> None:
         hints += [hint for name in sorted(found.units) for hint in _hints(name, found)]
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)
     else:
-        printer.lines(["no service raftd-elect@UNIT runs on any host"])
+        printer.lines(["no elected services: raftd-elect@UNIT is not running on any host"])
 
 
 units.add_command(show)
@@ -87,21 +89,21 @@ def _failed_agents(session: Session) -> dict[str, str]:
 def _hints(name: str, found: Survey) -> Iterator[str]:
     holder = found.units[name][0]
     if holder.has_failed:
-        yield f"{name} {holder.state}: `systemctl status {name}` on {holder.node} says why"
+        yield f"{name} {holder.state}: for details, run `systemctl status {name}` on {holder.node}"
     if len(found.units[name]) == 1:
-        yield f"Nobody else can run {name}: enable {service_for(name)} on another host"
+        yield f"{name} has no standby: enable {service_for(name)} on another host"
     if found.is_held(name):
-        yield f"{name} does not fail over until `raftctl units resume {name}`"
+        yield f"{name} does not fail over until you run `raftctl units resume {name}`"
     if (preference := found.preference(name)).suspended:
         again = units_prefer.command_for(name, preference)
-        yield f"{name} was moved, and does not return until `{again}`"
+        yield f"{name} was moved, and does not fail back until you run `{again}`"
     for each in found.units[name][1:]:
         if each.status is Status.UNFIT:
             yield f"{name} cannot move to {each.node}: {Status.UNFIT}"
         elif each.has_failed:
             yield f"{name} on {each.node} {each.state}"
         if each.status is Status.BROKEN:
-            yield f"  After a repair there: `raftctl units reset-failed {name} {each.node}`"
+            yield f"  After repairing it, run `raftctl units reset-failed {name} {each.node}`"
 
 
 def _row(name: str, found: Survey) -> list[Cell]:
@@ -144,10 +146,12 @@ def _as_json(name: str, found: Survey) -> dict[str, Any]:
 @click.argument("member", metavar="NODE", shell_complete=complete_members)
 @pass_session
 def move(session: Session, unit: str, member: str) -> None:
-    """Have NODE run UNIT from now on.
+    """Move UNIT to NODE (planned switchover).
 
-    The node that runs it stops it first. The command ends when NODE runs the unit, and it is not an
-    error if it already did. This suspends a return to a preferred host.
+    The current holder stops UNIT before NODE starts it. The command waits until UNIT is running on
+    NODE. It is not an error if UNIT already runs there.
+
+    A move suspends automatic failback to a preferred host; see `raftctl units prefer`.
     """
     name, node = survey.unit_named(session, unit), member
     found = Survey(session)
@@ -166,7 +170,9 @@ def move(session: Session, unit: str, member: str) -> None:
     else:
         lines = [f"{node} runs {name}"]
         if preference.returns:
-            lines.append(f"It does not return until `{units_prefer.command_for(name, preference)}`")
+            lines.append(
+                f"To re-enable failback, run `{units_prefer.command_for(name, preference)}`"
+            )
         session.printer.lines(map(text.clean, lines))
 
 
@@ -178,13 +184,13 @@ def _check(session: Session, found: Survey, name: str, node: str) -> None:
         status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
         reachable = {member["name"]: member["reachable"] for member in status["members"]}
         if node not in reachable:
-            sentence = f'there is no member "{node}": `raftctl members` lists them'
+            sentence = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(sentence, ExitCode.NOT_FOUND)
-        why = f"enable {service_for(name)} there" if reachable[node] else "it does not answer"
+        why = f"enable {service_for(name)} there" if reachable[node] else "it does not respond"
         sentence = f"{node} cannot run {name}: {why}"
         raise Failure(sentence, ExitCode.REFUSED)
     if node in found.drained:
-        raise Failure(f"{node} is drained: first `raftctl undrain {node}`", ExitCode.REFUSED)
+        raise Failure(f"{node} is drained: first run `raftctl undrain {node}`", ExitCode.REFUSED)
     if candidate.status in {Status.CANNOT_START, Status.UNFIT, Status.PART}:
         raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
     if candidate.has_failed and candidate.status is not Status.BROKEN:
@@ -195,13 +201,15 @@ def _check(session: Session, found: Survey, name: str, node: str) -> None:
 def _check_movable(found: Survey, name: str) -> None:
     holder = found.units[name][0]
     if found.is_held(name):
-        sentence = f"{name} is held on {holder.node}: first `raftctl units resume {name}`"
+        sentence = f"{name} is held on {holder.node}: first run `raftctl units resume {name}`"
         raise Failure(sentence, ExitCode.REFUSED)
     if holder.status is Status.STUCK:
-        sentence = f"{holder.node} {holder.state}, so it keeps {name}: its journal says why"
+        sentence = f"{holder.node} {holder.state}, so it keeps {name}: see its journal for details"
         raise Failure(sentence, ExitCode.REFUSED)
     if holder.status is Status.PART:
-        raise Failure(f"{name} {holder.state} on {holder.node}: move that", ExitCode.REFUSED)
+        raise Failure(
+            f"{name} {holder.state} on {holder.node}: move that set instead", ExitCode.REFUSED
+        )
 
 
 def _wait(session: Session, name: str, before: str, node: str) -> None:
@@ -215,8 +223,8 @@ def _wait(session: Session, name: str, before: str, node: str) -> None:
             return None
         if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
             return True if holder.status is Status.RUNS else None
-        sentence = f"{node} does not run {name}: `journalctl -u {service_for(name)}` there says why"
-        now = "" if holder.node == node else f". Now {holder.node} has it"
+        sentence = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
+        now = "" if holder.node == node else f". The holder is now {holder.node}"
         raise Failure(f"{sentence}{now}")
 
     survey.until(session, runs, before, [name] if before != node else [])

@@ -22,10 +22,11 @@ from raftd.workloads.services import agent_of
 @click.argument("unit", shell_complete=complete_recorded_units)
 @pass_session
 def forget(session: Session, unit: str) -> None:
-    """Forget a retired UNIT, so that it is not reported as down.
+    """Delete the records of a decommissioned service.
 
-    First disable and stop raftd-elect@UNIT on all hosts. This deletes its last move, its last
-    holder and its preference.
+    Use this command so that a retired UNIT is no longer reported as down. First disable and stop
+    raftd-elect@UNIT on all hosts. The command deletes the records of the service's last move, last
+    holder and preferred hosts.
     """
     name = survey.unit_named(session, unit)
     if candidates := survey.units(session).get(name):
@@ -33,15 +34,15 @@ def forget(session: Session, unit: str) -> None:
         remedy = f"`systemctl disable --now {agent_of(name)}` on {nodes}"
         if candidates[0].status.is_held:
             remedy = f"`raftctl units resume {name}`"
-        raise Failure(f"{name} is still elected: first {remedy}", ExitCode.REFUSED)
+        raise Failure(f"{name} is still elected: first run {remedy}", ExitCode.REFUSED)
     known = [
         each for each in (SERVICES, HOLDERS, PREFERENCES, MOVES) if name in below(session, each)
     ]
     if not known:
-        sentence = f"nothing is recorded of {name}: `raftctl doctor` names units that run nowhere"
+        sentence = f"there are no records of {name}: `raftctl doctor` lists services that are down"
         raise Failure(sentence, ExitCode.NOT_FOUND)
     survey.do(session, calls.txn(Txn([], [Delete(f"{each}{name}") for each in known])))
     if session.json:
         session.printer.json({"unit": name, "forgotten": True})
     else:
-        session.printer.lines([text.clean(f"{name} is forgotten")])
+        session.printer.lines([text.clean(f"deleted the records of {name}")])

@@ -35,10 +35,11 @@ _TTL_S = 60
 @click.argument("unit", shell_complete=complete_units)
 @pass_session
 def hold(session: Session, unit: str) -> None:
-    """Keep UNIT on its host, for maintenance.
+    """Put UNIT into maintenance mode, which disables failover.
 
-    Until `raftctl units resume`, raftd neither moves, stops nor starts it, and no other host starts
-    it, even if raftd or the whole host is down. You can stop and start it there with systemctl.
+    Until you run `raftctl units resume`, raftd does not start, stop or move UNIT. No other host
+    starts UNIT, even if raftd or the whole host is down. You can stop and start UNIT on its current
+    host with systemctl. `raftctl units` shows the service as held.
     """
     name = survey.unit_named(session, unit)
     asked = _read(session, name) or _ask(session, name)
@@ -48,8 +49,8 @@ def hold(session: Session, unit: str) -> None:
         is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
     if found is None or is_withdrawn:
         sentence = (
-            f"{name} is not held, because {asked.node} has not confirmed it. If its agent is from"
-            f" before an upgrade: `systemctl reload {service_for(name)}` there"
+            f"{name} is not held, because {asked.node} did not confirm the request. If its agent"
+            f" predates an upgrade, run `systemctl reload {service_for(name)}` there"
         )
         raise Failure(sentence, ExitCode.REFUSED)
     if found.step == RESUMING:
@@ -63,13 +64,20 @@ def hold(session: Session, unit: str) -> None:
 
 @click.command(cls=Command, examples="raftctl units resume postgresql")
 @click.argument("unit", shell_complete=complete_units)
-@click.option("--force", is_flag=True, help="For a dead host. Power it off first.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Do not wait for confirmation from a failed host. Power that host off first.",
+)
 @pass_session
 def resume(session: Session, unit: str, force: bool) -> None:
-    """End the hold of UNIT, so that it fails over again.
+    """End maintenance mode for UNIT, and re-enable failover.
 
-    This takes effect when the host with the hold confirms it. If UNIT is stopped there, it starts.
-    With --force, another host may start UNIT at once: if the first one still runs it, two do.
+    The change takes effect when the host that holds UNIT confirms it. If UNIT is stopped on that
+    host, it is started.
+
+    With --force, another host can start UNIT immediately. If the original host is still running
+    UNIT, it then runs on two hosts (split-brain).
     """
     name = survey.unit_named(session, unit)
     found = _read(session, name)
@@ -81,11 +89,11 @@ def resume(session: Session, unit: str, force: bool) -> None:
         found = _read(session, name)
     if found is not None and force:
         survey.do(session, calls.revoke(found.lease))
-        sentence += f". Power {node} off if you have not: it may still run {name}"
+        sentence += f". Make sure that {node} is powered off: it may still be running {name}"
     elif found is not None and not _ends(session, name, found.lease):
         sentence = (
-            f"{name} stays held until {node} confirms, for which raftd and {service_for(name)} must"
-            f" run there. If {node} is dead, power it off first, and then"
+            f"{name} stays held until {node} confirms, which requires raftd and {service_for(name)}"
+            f" to be running there. If {node} has failed, power it off first, and then run"
             f" `raftctl units resume --force {name}`"
         )
         raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)

@@ -41,27 +41,30 @@ raftctl units prefer nginx --none
     type=ttl.seconds,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Also move UNIT back, when a better host has been fit this long.",
+    help="Fail back automatically when a more preferred host has been eligible for this long.",
 )
 @click.option("--none", is_flag=True, help="Remove the preference.")
 @pass_session
 def prefer(
     session: Session, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
 ) -> None:
-    """Say which hosts should run UNIT, the best one first.
+    """Set the preferred hosts of UNIT, and configure failback.
 
-    The order counts at the next start or failover. Other hosts come after these, and so does a host
-    that is drained or on which UNIT has failed. A running unit moves only with --return-after, and
-    not during a hold or a reboot. `raftctl units move` suspends that until you run this command
-    again.
+    List the nodes in order of preference, highest first. The order applies at the next start or
+    failover. Unlisted hosts rank after the listed ones, as do drained hosts and hosts on which UNIT
+    has failed.
+
+    A running service fails back to a preferred host only with --return-after, and never in
+    maintenance mode or during a reboot. `raftctl units move` suspends failback until you run this
+    command again.
     """
     name = survey.unit_named(session, unit)
     if none and (nodes or return_after):
-        raise click.UsageError("--none takes neither a NODE nor --return-after.")
+        raise click.UsageError("--none cannot be combined with NODE or --return-after.")
     if not none and not nodes:
-        raise click.UsageError("Give the nodes, the best one first, or --none.")
+        raise click.UsageError("Specify the nodes in order of preference, or --none.")
     if twice := [each for each in nodes if nodes.count(each) > 1]:
-        raise click.UsageError(f"Give each node once: {twice[0]!r} is there twice.")
+        raise click.UsageError(f"Specify each node only once: {twice[0]!r} is repeated.")
     found, wanted = Survey(session), Preference(nodes, (return_after or 0) * 1000)
     if not none or found.preference(name) == Preference():
         _check(session, found, name, nodes)
@@ -75,7 +78,7 @@ def prefer(
     lines = [f"{name} prefers {in_words(wanted)}"]
     waiting = {each.node for each in found.units.get(name, ())}
     if absent := [each for each in nodes if each not in waiting]:
-        lines.append(f"{agent_of(name)} does not run on {', '.join(absent)} at the moment")
+        lines.append(f"{agent_of(name)} is not currently running on {', '.join(absent)}")
     session.printer.lines(map(text.clean, lines))
 
 
@@ -86,11 +89,13 @@ def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -
     applies to its first start.
     """
     if name not in found.units and services.state(name, "LoadState") != "loaded":
-        sentence = f"no host runs {name}, and this one does not have it: `raftctl units` lists all"
+        sentence = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(sentence, ExitCode.NOT_FOUND)
     members = {each["name"] for each in fetch(session)["members"]}
     if strangers := [each for each in nodes if each not in members]:
-        sentence = f'there is no member "{strangers[0]}": `raftctl members` lists them'
+        sentence = (
+            f'member "{strangers[0]}" does not exist: run `raftctl members` to list the members'
+        )
         raise Failure(sentence, ExitCode.NOT_FOUND)
 
 
@@ -104,8 +109,8 @@ def suspend_return(session: Session, name: str, preference: Preference) -> None:
 def in_words(preference: Preference) -> str:
     words = ", then ".join(preference.nodes) or "no host"
     if preference.returns:
-        return f"{words}; it returns after {duration(preference.return_after_ms)}"
-    return f"{words}; its return is suspended" if preference.suspended else words
+        return f"{words}; it fails back after {duration(preference.return_after_ms)}"
+    return f"{words}; failback is suspended" if preference.suspended else words
 
 
 def command_for(name: str, preference: Preference) -> str:

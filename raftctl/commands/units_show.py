@@ -35,11 +35,12 @@ _HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
 @click.argument("unit", shell_complete=complete_units)
 @pass_session
 def show(session: Session, unit: str) -> None:
-    """Show which units move together with UNIT.
+    """Show UNIT's settings and the units that fail over with it.
 
-    The set and its settings come from this host's files, so this also works before UNIT is elected.
-    If raftd-elect@UNIT would refuse the set, or the cluster does not answer, the command prints
-    what it knows, and then fails with the reason.
+    The units that fail over together form a set. The set and its settings are read from this host's
+    files, so you can check them before you enable raftd-elect@UNIT. If the agent would reject the
+    set, or the cluster does not respond, the command prints the available information and then
+    fails with the reason.
     """
     name = survey.unit_named(session, unit)
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}

@@ -17,7 +17,8 @@ from raftd.client.protocol import NODE
 def version(session: Session) -> None:
     """Show the versions of raftctl and of the daemon.
 
-    Without a daemon, it shows only its own and ends with 3. `raftctl --version` asks no daemon.
+    If the daemon is not running, the command prints only the version of raftctl, and exits with
+    status 3. `raftctl --version` does not contact the daemon.
     """
     printer = session.printer
     try:

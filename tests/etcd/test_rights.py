@@ -172,9 +172,9 @@ def test_the_commands_explain_mistakes(desk):
     assert Path("app.key").stat().st_mode & 0o077 == 0
     Path("cut.pem").write_text(ssl.DER_cert_to_PEM_cert(b"0\x03abc"))
     for words, status, text in [
-        ("key app", 6, "app.key exists"),
-        ("key cut", 6, "cut.pem exists"),
-        ("key ../x", 2, "NAME has"),
+        ("key app", 6, "app.key already exists"),
+        ("key cut", 6, "cut.pem already exists"),
+        ("key ../x", 2, "NAME must be"),
         ("add x app.pem", 2, "--read PREFIX"),
         ("add x --all --read a", 2, "or else --all"),
         ("add x --write=", 2, "is empty"),
@@ -185,8 +185,8 @@ def test_the_commands_explain_mistakes(desk):
         ("add x cut.pem --all", 2, "is not valid"),
         ("add x missing --all", 1, "cannot read missing"),
         ("add x app.pem --all", 6, 'the certificate of "app"'),
-        ("remove x", 5, 'no client "x"'),
-        ("ca", 6, "no member has an authority"),
+        ("remove x", 5, 'client "x" does not exist'),
+        ("ca", 6, "no member has a CA certificate"),
     ]:
         desk.ctl(f"clients {words}", status)
         assert text in desk.said

@@ -102,7 +102,9 @@ def test_needrestart_moves_no_service_on_one_host_or_on_all_at_once(with_needres
     assert first.show("raftd@node1", "InvocationID") == after[0]
     third.sh("systemctl start raftd@node3")
     first.until("raftctl status | grep 'any one node'")
-    assert first.sh(findings(second)["restart-pending", "node1"]["command"]).endswith("and works")
+    assert first.sh(findings(second)["restart-pending", "node1"]["command"]).endswith(
+        "and is healthy"
+    )
     assert ("restart-pending", "node1") not in findings(second)
 
 
@@ -126,7 +128,7 @@ def test_a_service_that_is_enabled_again_is_reported_and_keeps_failing_over(thre
     for host in (second, first):
         host.sh(f"systemctl restart {ELECT}")
     first.until("raftctl units | grep -E 'node[23]  runs'")
-    first.until("raftctl events | grep 'app.service ran nowhere from'")
+    first.until("raftctl events | grep 'app.service was down from'")
 
     for host in three_hosts.values():
         host.sh("systemctl disable app")

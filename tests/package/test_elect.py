@@ -20,7 +20,7 @@ def test_a_unit_runs_on_one_host_at_a_time(three_hosts: Hosts) -> None:
     assert first.out("raftctl", "units", "move", "app", "node3") == "node3 runs app.service"
     wait_for_work(third)
     assert first.out("raftctl", "drain", "node3").splitlines() == [
-        "node3 is drained: it does not lead",
+        "node3 is drained: it is not the leader",
         "app.service runs on node1",
     ]
     # The unit ignores that it should stop, nobody sees that, and raftctl is killed, too.
@@ -61,7 +61,7 @@ def test_a_unit_goes_on_while_raftctl_is_killed_or_it_is_restarted_by_hand(host:
     host.until("raftctl status")
     process = host.show("app", "MainPID")
     host.run("systemctl", "start", ELECT)
-    runs = f"systemctl show {ELECT} -P StatusText | grep '^runs here since'"
+    runs = f"systemctl show {ELECT} -P StatusText | grep '^running here since'"
     host.until(runs)
     lock = host.until("raftctl -o json locks | grep runs")
     host.run("systemctl", "kill", "--signal=KILL", ELECT)
@@ -82,7 +82,7 @@ def test_raftd_elect_ends_after_its_unit_even_if_raftctl_is_killed_meanwhile(
     host.write("/etc/systemd/system/app.service.d/slow.conf", slow)
     host.run("systemctl", "daemon-reload")
     host.run("systemctl", "start", "raftd@node1", ELECT)
-    host.until(f"systemctl show {ELECT} -P StatusText | grep '^runs here since'")
+    host.until(f"systemctl show {ELECT} -P StatusText | grep '^running here since'")
     host.run("systemctl", "stop", "--no-block", ELECT)
     host.until("systemctl show app -P ActiveState | grep deactivating")
     host.run("systemctl", "kill", "--kill-whom=main", "--signal=KILL", ELECT)
@@ -100,7 +100,7 @@ def test_a_unit_is_stopped_where_it_was_started_by_hand(host: Machine) -> None:
     host.run("systemctl", "start", "app", ELECT)
     host.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 runs'")
     host.until("test $(systemctl is-active app) = inactive")
-    assert "stops app.service here, because node1 runs app.service" in host.journal("-u", ELECT)
+    assert "stopping app.service: node1 runs app.service" in host.journal("-u", ELECT)
 
 
 def test_the_address_that_a_unit_needs_stops_with_it(host: Machine) -> None:

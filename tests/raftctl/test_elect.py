@@ -55,13 +55,13 @@ def host(systemctl: Path) -> Iterator[Host]:
 @pytest.mark.parametrize(
     "shown, code, sentence",
     [
-        (APP, 2, "systemd must run this: `systemctl enable --now raftd-elect@app`"),
+        (APP, 2, "only systemd can start the agent: run `systemctl enable --now raftd-elect@app`"),
         (APP.replace("loaded", "not-found"), 5, "there is no app.service on this host"),
         (APP.replace("loaded", "masked"), 6, "app.service cannot be started, because it is masked"),
         (APP.replace("disabled", "enabled"), 6, "`systemctl disable app.service`"),
         (f"{APP}Type=oneshot\n", 6, "`raftctl once --install app.service --every TIME`"),
         (APP.replace("app", "main"), 6, "app.service is another name of main.service: use raftd-"),
-        ("", 1, "systemd does not answer"),
+        ("", 1, "systemd does not respond"),
     ],
 )
 def test_wrong_use_is_refused(

@@ -191,7 +191,7 @@ def test_when_the_daemon_goes_away_it_says_how_to_go_on(
     assert result.code == 3
     assert result.err == (
         f"raftctl: no raftd at {daemon.path}: it closed the connection before it had answered; "
-        "raftctl log tail -f --from 2 goes on when it is back\n"
+        "when it is back, resume with `raftctl log tail -f --from 2`\n"
     )
 
 

@@ -76,4 +76,6 @@ def test_there_may_be_no_jobs(raftctl: Raftctl, daemon: FakeDaemon) -> None:
     assert raftctl("jobs", "-o", "json").text == ""
     unknown = raftctl("jobs", "x")
     assert unknown.code == ExitCode.NOT_FOUND
-    assert unknown.err == 'raftctl: no run of "x" is known: `raftctl jobs` lists all jobs\n'
+    assert (
+        unknown.err == 'raftctl: no run of "x" is recorded: run `raftctl jobs` to list all jobs\n'
+    )

@@ -70,7 +70,7 @@ def test_differences_that_cannot_be_shown(daemon: FakeDaemon, raftctl: Raftctl) 
     daemon.answers["History"] = {"events": [event(9, b"\xff", 2)], "more": False, "trimmed": 9}
     assert "  (not text: 22 B before, 1 B now)\n" in raftctl("kv", "history", "-p", "k").text
     daemon.answers["Range"] = TRIMMED
-    assert "(the value before is no longer known)" in raftctl("kv", "history", "-p", "k").text
+    assert "(the previous value is no longer available)" in raftctl("kv", "history", "-p", "k").text
     daemon.answers["Range"] = Error("io.raftd.KV.NoQuorum", {"reason": "because"})
     assert raftctl("kv", "history", "-p", "k").code == 4
 
@@ -132,7 +132,7 @@ def test_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 def test_a_key_without_history(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["History"] = {"events": [], "more": False, "trimmed": 0}
     result = raftctl("kv", "history", "k")
-    assert (result.code, result.err) == (5, 'raftctl: no change of the key "k" is known\n')
+    assert (result.code, result.err) == (5, 'raftctl: no change of the key "k" is recorded\n')
     assert raftctl("kv", "history", "k/").code == 0
 
 
@@ -155,7 +155,7 @@ def test_revert(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Txn"] = {"succeeded": False, "revision": 9, "failed": [0], "results": []}
     result = raftctl("kv", "revert", "app/mode", "--to", "8")
     assert result.code == 8
-    assert "somebody has just changed the key" in result.err
+    assert "the key was modified concurrently" in result.err
 
 
 def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raftctl) -> None:

@@ -118,7 +118,8 @@ def test_lost_results_are_not_taken_for_missing_keys(daemon: FakeDaemon, raftctl
     result = raftctl(*words)
     assert (result.code, result.text) == (1, "revision 9\n")
     assert result.err == (
-        "raftctl: the transaction was done, but what it has read is lost: it was trimmed;"
+        "raftctl: the transaction was applied, but the results of its reads were lost:"
+        " it was trimmed;"
         " do not repeat it\n"
     )
     assert json.loads(raftctl("-o", "json", *words).text) == answer
@@ -142,9 +143,9 @@ def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -
 @pytest.mark.parametrize(
     ("words", "stdin", "sentence"),
     [
-        ((), "", "Nothing to do: give FILE, or options such as --put."),
-        (("-",), "{}", "Nothing to do: give FILE, or options such as --put."),
-        (("-", "--get", "k"), "{}", "Give either FILE or options, not both."),
+        ((), "", "Nothing to do: specify FILE, or options such as --put."),
+        (("-",), "{}", "Nothing to do: specify FILE, or options such as --put."),
+        (("-", "--get", "k"), "{}", "Specify either FILE or options, not both."),
         (
             ("--if-revision", "k", "x"),
             "",

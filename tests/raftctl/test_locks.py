@@ -62,13 +62,13 @@ def test_a_remote_client_is_named(raftctl: Raftctl, daemon: FakeDaemon) -> None:
 
 def test_there_may_be_no_locks(raftctl: Raftctl, daemon: FakeDaemon) -> None:
     daemon.answers["Locks"] = {"claims": []}
-    assert raftctl("locks").text == "nobody has a lock\n"
+    assert raftctl("locks").text == "no locks are held\n"
     assert raftctl("locks", "-o", "json").text == ""
 
 
 def test_the_locks_of_units_are_only_in_the_json(raftctl: Raftctl, daemon: FakeDaemon) -> None:
     daemon.answers["Locks"] = {"claims": [claim(0, lock=base64("raftd/units/app.service"))]}
-    assert raftctl("locks").text == "nobody has a lock\n"
+    assert raftctl("locks").text == "no locks are held\n"
     assert json.loads(raftctl("locks", "-o", "json").text)["lock"] == "raftd/units/app.service"
 
 
@@ -76,12 +76,12 @@ def test_a_token_is_checked(raftctl: Raftctl) -> None:
     assert raftctl("locks", "check", "backup", "42").text == "held by root@node1\n"
     old = raftctl("locks", "check", "backup", "12")
     assert old.code == ExitCode.COMPARE_FAILED
-    assert old.err == 'raftctl: root@node1 has the lock "backup", with token 42\n'
+    assert old.err == 'raftctl: root@node1 holds the lock "backup" with token 42\n'
 
 
 def test_the_holder_is_told_to_give_a_lock_back(raftctl: Raftctl, daemon: FakeDaemon) -> None:
     done = raftctl("locks", "break", "backup", "--reason", "it hangs")
-    assert done.text == "root@node1 must give the lock back, within 16 s\n"
+    assert done.text == "root@node1 must release the lock within 16 s\n"
     (asked,) = daemon.asked("Close")
     assert (asked["lease"], asked["reason"]) == (41, "it hangs")
 
@@ -90,7 +90,9 @@ def test_the_holder_is_told_to_give_a_lock_back(raftctl: Raftctl, daemon: FakeDa
 def test_a_lock_that_nobody_has(raftctl: Raftctl, words: tuple[str, ...]) -> None:
     result = raftctl("locks", *words)
     assert result.code == ExitCode.NOT_FOUND
-    assert result.err == 'raftctl: nobody has the lock "x": `raftctl locks` lists all locks\n'
+    assert (
+        result.err == 'raftctl: the lock "x" is not held: run `raftctl locks` to list all locks\n'
+    )
 
 
 @pytest.mark.parametrize(
@@ -128,7 +130,7 @@ def test_a_key_is_put_only_if_the_lock_is_held(
     ("answer", "code", "said"),
     [
         (Error("io.raftd.Leases.NoQuorum", {"reason": "no leader"}), 4, "no quorum: no leader"),
-        (Error("io.raftd.Leases.OutcomeUnknown", {"reason": "silence"}), 4, "no answer in time"),
+        (Error("io.raftd.Leases.OutcomeUnknown", {"reason": "silence"}), 4, "request timed out"),
         (Error("io.raftd.Leases.Refused", {"reason": "too early"}), 6, "refused: too early"),
     ],
 )

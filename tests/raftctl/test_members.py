@@ -90,7 +90,7 @@ def test_the_file_for_the_new_host_stands_alone_on_standard_output(
     daemon.answers["ChangeMembers"] = report(index=17, configuration_file=FILE)
     result = raftctl("members", *action, "node4", "tcp://x:1")
     assert result.text == FILE
-    assert "node4 is admitted; it " in result.err
+    assert "added node4; it " in result.err
     assert "VOTERS" in result.err
     printed = raftctl("members", *action, "node4", "tcp://x:1", "-o", "json")
     assert json.loads(printed.out)["configuration_file"] == FILE
@@ -99,7 +99,7 @@ def test_the_file_for_the_new_host_stands_alone_on_standard_output(
 
 @pytest.mark.parametrize("dry_run", [True, False])
 @pytest.mark.parametrize(
-    ("forcible", "hint"), [(True, "; --force does it anyway\n"), (False, "\n")]
+    ("forcible", "hint"), [(True, "; use --force to override\n"), (False, "\n")]
 )
 def test_a_refusal_ends_with_6(
     daemon: FakeDaemon, raftctl: Raftctl, forcible: bool, hint: str, dry_run: bool

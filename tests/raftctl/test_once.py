@@ -93,7 +93,7 @@ def test_the_first_host_runs_it_and_all_others_do_not(raftctl: Raftctl, store: S
     assert raftctl(*CLAIM) == (0, b"", "")
     other = raftctl(*CLAIM)
     assert other.code == ExitCode.NOT_DUE
-    assert other.err == "raftctl: backup is not due: node2 has run it at 2025-11-23T15:25:24Z\n"
+    assert other.err == "raftctl: backup is not due: node2 ran it at 2025-11-23T15:25:24Z\n"
     assert len(store.events) == 1
 
 
@@ -302,7 +302,7 @@ def test_who_forgets_the_command_hears_that_the_job_counts_as_run(
 ) -> None:
     """But scripts and crontabs want no output."""
     assert raftctl(*CLAIM, terminal=True).text == (
-        "backup is due: run it now, because it counts as run\n"
+        "backup is due and is now recorded as run: run it now\n"
     )
 
 
@@ -323,7 +323,7 @@ def test_the_status_of_the_command_does_not_depend_on_the_record(
     daemon.answers["Txn"] = once
     result = raftctl(*CLAIM, "--", "sh", "-c", "exit 4")
     assert result.code == 4
-    assert result.err.startswith("raftctl: the end of the job is not recorded: no quorum")
+    assert result.err.startswith("raftctl: cannot record the result of the job: no quorum")
 
 
 @pytest.mark.parametrize(

@@ -201,9 +201,9 @@ def test_nothing_happens_if_no_reboot_is_needed_or_at_another_time(
 ) -> None:
     result = raftctl(*NIGHTS)
     assert (result.code, result.text, result.err) == (0, "", ""), "the timer says nothing"
-    assert "not at this time of the day" in raftctl(*NIGHTS, terminal=True).text
+    assert "outside its maintenance window" in raftctl(*NIGHTS, terminal=True).text
     cluster.needed = False
-    assert "this host needs no reboot" in raftctl(*NEEDED, terminal=True).text
+    assert "this host does not need a reboot" in raftctl(*NEEDED, terminal=True).text
     assert json.loads(raftctl(*NEEDED, "-o", "json").text)["event"] == "nothing"
     assert cluster.done == []
     cluster.needed = True
@@ -391,7 +391,7 @@ def test_only_root_may_reboot_but_everybody_may_look(
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert (raftctl("reboot").code, raftctl(*NEEDED).code, cluster.done) == (7, 7, [])
-    assert raftctl("reboot", "--status").text == "no host has the turn to reboot\n"
+    assert raftctl("reboot", "--status").text == "no reboot is in progress\n"
     assert json.loads(raftctl("reboot", "--status", "-o", "json").text) == {"turn": None}
     cluster.has_turn("node2")
     assert "since 2025-11-23T12:00:00Z: it works; see" in raftctl("reboot", "--status").text

@@ -26,7 +26,7 @@ def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl,
         store.clock.ms += HOUR_MS // 4
     skipped = raftctl(*RETRY, "--", "false")
     assert skipped.code == 0
-    assert "that run has failed (status 1). To repeat it, use --retry 3, or `" in skipped.err
+    assert "that run failed (status 1). To repeat it, use --retry 3, or run `" in skipped.err
     store.clock.ms += HOUR_MS // 4
     assert raftctl(*RETRY, "--", "false").code == 1
     assert raftctl(*RETRY, "--", "true").code == 0
@@ -55,7 +55,7 @@ def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, daemon, memb
     assert runs(raftctl)[0].get("lost") == lost
     assert (f"lost: {lost}" in raftctl("jobs", "backup", columns=200).text) == bool(lost)
     skipped = raftctl(*CLAIM)
-    assert (skipped.code, "is lost" in skipped.err) == (ExitCode.NOT_DUE, bool(lost))
+    assert (skipped.code, "was lost" in skipped.err) == (ExitCode.NOT_DUE, bool(lost))
     assert raftctl(*RETRY).code == (0 if lost else ExitCode.NOT_DUE)
     assert ("lost" in runs(raftctl)[-1]) == bool(lost)
 
@@ -66,7 +66,7 @@ def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
         record = {"run": "a", "every_ms": HOUR_MS, "boot": losses.this_boot(), "process": process}
         store.put(json.dumps(record))
         assert raftctl(*RETRY).code == ExitCode.NOT_DUE
-    assert runs(raftctl)[0]["lost"] == "its raftctl has ended"
+    assert runs(raftctl)[0]["lost"] == "its raftctl process has exited"
 
 
 def test_the_drop_in_has_the_retries_and_an_absolute_socket(raftctl, monkeypatch, tmp_path):

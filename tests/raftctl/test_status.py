@@ -215,8 +215,8 @@ def test_no_leader_ends_with_4(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 
 
 def test_transfer_prints_the_new_leader(daemon: FakeDaemon, raftctl: Raftctl) -> None:
-    assert raftctl("leader", "transfer", "node2").text == "node2 leads now\n"
-    assert raftctl("leader", "transfer").text == "node3 leads now\n"
+    assert raftctl("leader", "transfer", "node2").text == "node2 is now the leader\n"
+    assert raftctl("leader", "transfer").text == "node3 is now the leader\n"
     assert raftctl("leader", "transfer", "-o", "json").text == '{"leader":"node3"}\n'
     assert daemon.asked("TransferLeadership") == [
         {"timeout_ms": 4500, "name": "node2"},
@@ -245,7 +245,7 @@ def test_version_without_a_daemon(raftctl: Raftctl) -> None:
 def test_reload_reports_success_or_a_missing_permission(
     daemon: FakeDaemon, raftctl: Raftctl
 ) -> None:
-    assert raftctl("reload").text == "log levels and certificates have been read again\n"
+    assert raftctl("reload").text == "reloaded log levels and certificates\n"
     assert raftctl("reload", "-o", "json").text == "{}\n"
     daemon.answers["Reload"] = Error("org.varlink.service.PermissionDenied")
     result = raftctl("reload")

@@ -116,7 +116,10 @@ def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, 
 
 def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.units = {}
-    assert raftctl("units").text == "no service raftd-elect@UNIT runs on any host\n"
+    assert (
+        raftctl("units").text
+        == "no elected services: raftd-elect@UNIT is not running on any host\n"
+    )
 
 
 @pytest.mark.parametrize("name", ["app", "app.service"])
@@ -141,11 +144,16 @@ def test_a_unit_that_has_failed_where_it_should_run_does_not_run(raftctl: Raftct
     "unit, node, code, sentence",
     [
         ("none", "node2", 5, "no host runs none.service"),
-        ("app", "node9", 5, 'there is no member "node9"'),
+        ("app", "node9", 5, 'member "node9" does not exist'),
         ("app", "node3", 6, "node3 cannot run app.service: enable raftd-elect@app there"),
         ("db", "node1", 6, "node1 cannot run db.service"),
-        ("app.timer", "node2", 2, "app.timer is not a service: name the one that it starts"),
-        ("app", "node2", 6, "node2 is drained: first `raftctl undrain node2`"),
+        (
+            "app.timer",
+            "node2",
+            2,
+            "app.timer is not a service: specify the service that the timer starts",
+        ),
+        ("app", "node2", 6, "node2 is drained: first run `raftctl undrain node2`"),
     ],
 )
 def test_a_move_that_is_impossible_changes_nothing(
@@ -163,17 +171,17 @@ def test_a_move_to_a_host_that_is_off_names_the_real_reason(
     daemon.answers["GetStatus"] = {"status": canned.one_down()}
     result = raftctl("units", "move", "app", "node3")
     assert result.code == 6
-    assert "node3 cannot run app.service: it does not answer" in result.err
+    assert "node3 cannot run app.service: it does not respond" in result.err
 
 
 def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.units["db.service"] = [("node1", "runs")]
     assert raftctl("drain").text.splitlines() == [
-        "node1 is drained: it does not lead",
+        "node1 is drained: it is not the leader",
         "app.service runs on node2",
         "db.service stays on node1, because no other node can run it",
     ]
-    assert raftctl("undrain").text == "node1 may lead again\n"
+    assert raftctl("undrain").text == "node1 is no longer drained\n"
     assert cluster.keys == {}
 
 
@@ -212,17 +220,17 @@ def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
     assert (found["state"], found["held"]) == (Status.HELD_STOPPED, True)
     assert found["standbys"] == [{"node": "node2", "state": "waits", "works": True}]
     result = raftctl("units", "move", "app", "node2")
-    assert (result.code, "first `raftctl units resume" in result.err) == (6, True)
+    assert (result.code, "first run `raftctl units resume" in result.err) == (6, True)
 
 
 @pytest.mark.parametrize(
     "states, words",
     [
         (["runs", Status.UNFIT, "waits"], "None"),
-        (["runs", Status.UNFIT, f"{Status.BROKEN}could not start"], "no working standby"),
-        (["runs"], "no working standby"),
+        (["runs", Status.UNFIT, f"{Status.BROKEN}could not start"], "no eligible standby"),
+        (["runs"], "no eligible standby"),
         (["could not start", Status.UNFIT], "None"),
-        ([Status.HELD_SILENT, "waits"], "is held on node1"),
+        ([Status.HELD_SILENT, "waits"], "is in maintenance mode on node1"),
     ],
 )
 def test_a_host_is_needed_for_a_unit_that_is_held_or_works_only_there(cluster, states, words):

@@ -46,8 +46,8 @@ def listed(raftctl):
 def test_a_preference_decides_who_is_next(raftctl, cluster):
     said = raftctl(*PREFER, "node3", "node1", "--return-after", "5m").text.splitlines()
     assert said == [
-        "app.service prefers node3, then node1; it returns after 5 min",
-        "raftd-elect@app does not run on node3 at the moment",
+        "app.service prefers node3, then node1; it fails back after 5 min",
+        "raftd-elect@app is not currently running on node3",
     ]
     assert preferences.decode(cluster.keys[KEY]) == Preference(("node3", "node1"), 300_000)
     cluster.units["app.service"].append(("node3", "waits"))

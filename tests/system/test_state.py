@@ -75,8 +75,8 @@ def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path
         cluster.wait_until_converged()
         node = cluster.others(leader)[0]
         file = tmp_path / "backup"
-        assert "saved all up to entry" in raftctl(node, "snapshot", "save", file)
-        assert "exists already" in raftctl(node, "snapshot", "save", file, status=1)
+        assert "saved the state up to entry" in raftctl(node, "snapshot", "save", file)
+        assert "already exists" in raftctl(node, "snapshot", "save", file, status=1)
         assert "whole" in raftctl(node, "snapshot", "inspect", file)
         connection = sqlite3.connect(file)
         rows = connection.execute(
