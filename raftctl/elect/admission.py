@@ -1,4 +1,7 @@
-"""`judge`: whether this host can run a set safely, and which units its agent must look after."""
+"""Decides whether this host can run a set safely, and which units its agent must manage.
+
+The refusals and warnings are stored in the agent's report, and in /run if the agent exits.
+"""
 
 from __future__ import annotations
 
@@ -21,24 +24,26 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 
 Sets = Mapping[str, Sequence[Member]]
-"""By the name of the elected unit."""
+"""The members of each set, by the name of its elected unit."""
 _PACKAGED = ("/lib/", "/usr/lib/")
 _UNGUARDED = "and would start at boot without the lock if the agent were disabled"
 
 
 class Verdict(NamedTuple):
-    """`members` must not run without the lock, even after a `refusal`. None of them is in another
-    set. If `can_go_on`, the guard keeps the set safe, so a holder need not stop it. `strays` are
-    in another set too, which does not run here. A refusing agent must therefore stop them too.
-
-    `at_boot` is set if the only reason for the refusal is that units of the set are enabled. It is
-    the warning that remains when `tolerated` withdraws the refusal."""
+    """The result of `judge`."""
 
     members: list[Member]
+    """The units that must not run without the lock, even after a refusal. None of them belongs to
+    another set."""
     refusal: Failure | None = None
     can_go_on: bool = False
+    """The start guard keeps the set safe despite the refusal, so a holder need not stop the set."""
     strays: Sequence[Member] = ()
+    """The units that also belong to another set, which is not running here. An agent that refuses
+    its set must stop these too."""
     at_boot: str = ""
+    """The warning that remains when `tolerated` withdraws the refusal. It is set only if the sole
+    reason for the refusal is that units of the set are enabled."""
 
     def tolerated(self, files: Files) -> Verdict:
         """Accept enabled units if the agent is enabled too. The generator then guards the set from
@@ -47,7 +52,7 @@ class Verdict(NamedTuple):
 
     @property
     def warning(self) -> str:
-        """What an agent that keeps running reports. `Obstacles` reports an unloadable unit."""
+        """The warning of an agent that keeps running. `Obstacles` reports an unloadable unit."""
         if self.refusal is None:
             return self.at_boot
         is_unloadable = self.can_go_on and not self.at_boot
@@ -55,14 +60,14 @@ class Verdict(NamedTuple):
 
 
 def unsaved_sets(graph: Graph, files: Files) -> Sets:
-    """The sets of running agents of raftd 0.1, which do not save theirs."""
+    """Discover the sets of running raftd 0.1 agents, which do not save their sets."""
     graph.load(unregistered := files.unregistered_agents())
     agents = [each for each in unregistered if graph[each].is_active]
     return {root: discover(graph, root) for root in map(elected_by, agents)}
 
 
 def judge(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
-    """`others` are the other sets of this host."""
+    """Discover and validate the set of the unit `name`. `others` are this host's other sets."""
     if (sentence := _not_electable(graph, name)) is not None:
         return Verdict([], _refused(sentence))
     taken = {each.name for members in others.values() for each in members}
@@ -150,7 +155,7 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
 
 
 def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
-    """An elected target must stop whatever runs only because of it."""
+    """Return a refusal if an elected target starts units that would not stop with it."""
     root = members[0]
     if not root.endswith(".target"):
         return None
@@ -204,7 +209,9 @@ def _starts_alone(graph: Graph, member: Member, members: Collection[str]) -> boo
 
 
 def _wrapped(name: str, wrapper: str) -> tuple[str, str]:
-    """Debian's generators enable such instances, and `systemctl disable` does not undo that."""
+    """Return a warning and a refusal for an instance that a wrapper service starts on each host.
+
+    Debian's generators enable such instances, and `systemctl disable` does not undo that."""
     if wrapper == "postgresql.service" and name.startswith("postgresql@"):
         cluster = name.removeprefix("postgresql@").removesuffix(".service").replace("-", "/", 1)
         sentence = (

@@ -1,4 +1,4 @@
-"""`Agent`: the parts of one `raftctl elect`, and what it does both with and without the lock."""
+"""`Agent`: the components of one agent process, and the operations that its states share."""
 
 from __future__ import annotations
 
@@ -29,14 +29,13 @@ from raftd.errors import CallFailed
 from raftd.workloads.status import Status
 
 LOOK_S = 1.0
-"""How often the agent looks for what administrators have changed."""
+"""How often the agent polls for changes that administrators have made."""
 STUCK_S = 5.0
-"""If a unit is still there so long after systemd has tried to stop it, the others are told."""
+"""The other hosts are told about a unit that still runs this long after an attempt to stop it."""
 
 
 class Agent:
-    """`standby_check` runs all the time, `service_check` only while the set runs here. The agent
-    `fences` if its settings ask for that."""
+    """The long-lived components and shared operations that `Election` and `Service` use."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
         self.name = queue.unit
@@ -52,28 +51,35 @@ class Agent:
         self.crash_limit = settings.crashes
         self.obstacles = Obstacles(self.runner, queue, host, files)
         self.state = State.NEW
+        """The current state. Only `Election` changes it."""
         self.fences = settings.margins.fences
+        """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
         self._check = None if settings.check is None else Check(settings.check, host)
         self.standby_check: Check | None = None
+        """The health check, if it runs on every host. A host on which it fails is not eligible."""
         self.service_check = self._check
+        """The health check, if it runs only while the set runs here. Its failure stops the set.
+        At most one of the two checks is set: see `find_set`."""
         self._locks = set(self.runner.further_locks)
-        """Those that this host may have queued for."""
+        """The further locks that this host may have queued for, also those of former members."""
         self._warning = ""
+        """The last refusal that `warn` was given, so that each refusal is logged only once."""
         self._about_set = ""
-        """The warning of the last verdict."""
+        """The warning of the last verdict, for the agent's report."""
         self._refresh_at = self._list_at = 0.0
+        """When the unit files and systemd's list of units are next examined."""
         if self.fences or self.tenure.is_fenced:
             host.hurry()
 
     @property
     def is_running(self) -> bool:
-        """The set has been started here. The last process may have done that."""
+        """Whether the set has been started here, possibly by the previous agent process."""
         return self.tenure.may_be_running and not self.runner.root.has_ended
 
     @property
     def standing(self) -> str:
-        """What the queue should say about this host before it serves."""
+        """The status that this host publishes in the queue, unless `Service` overrides it."""
         if self.tenure.may_be_running and self.runner.root.is_active:
             return Status.RUNS
         check = self.standby_check
@@ -85,7 +91,7 @@ class Agent:
         return self.fitness.state(self.host.now())
 
     def say(self, standing: str) -> None:
-        """If there is no quorum now, the next call tries again."""
+        """Publish this host's status in the queue. If the write fails, the next call retries it."""
         if (place := self.tenure.place) is not None and place.state != standing:
             with suppress(CallFailed):
                 self.queue.say(place, standing)
@@ -94,6 +100,7 @@ class Agent:
         self._reporting.publish(self.state, self.runner, self.obstacles, failure, self._about_set)
 
     def look_for_obstacles(self, wait: Wait, *, hurries: bool = False) -> None:
+        """Update the obstacles and log new ones. Forget the failures that a repair explains."""
         obstacles = self.obstacles
         before, links = obstacles.found, obstacles.links
         if self.is_running:
@@ -117,7 +124,7 @@ class Agent:
         try:
             self.holding.follow(place, self.runner.further_locks)
         except CallFailed:
-            pass  # the next call goes on
+            pass  # the next call retries
         except OSError as error:
             self.host.tell(f"cannot save the hold: {error}")
 
@@ -130,7 +137,7 @@ class Agent:
         return self.runner.watch(wait, asks=asks)
 
     def doze(self, until: float) -> None:
-        """Sleep until then, while nothing happens. Only what would start a failover is polled."""
+        """Sleep until `until`, or until something happens. Poll only what can cause a failover."""
         host, tenure = self.host, self.tenure
         until = min(until, host.now() + tenure.within(LOOK_S))
         if self._check is not None:
@@ -156,6 +163,7 @@ class Agent:
             raise Interrupt(Event.RELOADED)
 
     def find_set(self, wait: Wait) -> Verdict:
+        """Rediscover the set, and adapt the lease margins and the health check to its units."""
         verdict = self.runner.refresh(wait).tolerated(self.files)
         if verdict.refusal is None and verdict.warning not in {"", self._about_set}:
             self.host.log(f"<4>{verdict.warning}")
@@ -170,7 +178,7 @@ class Agent:
         return verdict
 
     def refresh(self, wait: Wait) -> None:
-        """Follow changes of the unit files."""
+        """Rediscover the set if its unit files have changed."""
         if self.host.now() >= self._refresh_at:
             self._refresh_at = self.host.now() + LOOK_S / 2
             self._locks.update(self.runner.further_locks)
@@ -179,7 +187,8 @@ class Agent:
             self._release_former()
 
     def _release_former(self) -> None:
-        """Another set may wait for the lock of a unit that has left this one and has stopped."""
+        """Release the locks of units that have left the set and stopped. Another set may be
+        waiting for them."""
         former = self._locks.difference(self.runner.further_locks)
         former = {each for each in former if not self.files.invocation(each)}
         if former and self.tenure.has_lock and not self.tenure.hold:
@@ -193,7 +202,8 @@ class Agent:
         self._warning = str(refusal)
 
     def wait(self, kill_at: float = math.inf) -> None:
-        """Pause for a moment, and keep the lock. Before others can get it, kill the set."""
+        """Renew the lease and pause briefly. Kill the set at `kill_at`, or just before another
+        host could acquire the lock."""
         self.tenure.renew()
         if self.tenure.must_kill:
             self.tenure.forbid()
@@ -202,7 +212,9 @@ class Agent:
         self.tenure.pause()
 
     def stop(self, seconds: float = math.inf) -> None:
-        """Return when nothing of the set is left. Kill it after `seconds`, or before `until`."""
+        """Stop the set, and return only when nothing of it is left.
+
+        The set is killed after `seconds`, or shortly before the lease expires if that is sooner."""
         if not self.tenure.may_be_running:
             return
         self.tenure.forbid()
@@ -214,7 +226,7 @@ class Agent:
             self._stopper.kill()
 
         def wait() -> None:
-            if self.tenure.has_lock and not self.tenure.must_stop:  # or no quorum may answer
+            if self.tenure.has_lock and not self.tenure.must_stop:  # else there may be no quorum
                 self.report()
             self.wait(kill_at)
 

@@ -1,6 +1,6 @@
-"""`Check`: the health check of a set. Call `poll` often; it never waits.
+"""`Check`: the health check of a set. Call `poll` often; it never blocks.
 
-Each probe is a process of its own, so not even a hanging name look-up can delay the agent.
+Each probe runs in a separate process, so even a hanging name lookup cannot delay the agent.
 """
 
 from __future__ import annotations
@@ -16,11 +16,14 @@ from raftctl.text import clean, cut
 
 _LONGEST_LINE = 65_536
 _FIRST_INTERVAL_S = 0.5
-"""Until the first pass, so that a move does not wait for a long interval."""
+"""The longest probe interval in the grace period, so that a long interval does not delay a move."""
 
 
 class Check:
-    """`failure` says why the check counts as failed, or is empty."""
+    """Runs the probes and counts consecutive failures.
+
+    `failure` is the reason why the check counts as failed, or empty. It becomes part of the host's
+    status in the store. `has_passed` is true if a probe has passed since the last `reset`."""
 
     def __init__(self, settings: CheckSettings, host: Host) -> None:
         self.settings = settings
@@ -30,7 +33,7 @@ class Check:
         self.reset()
 
     def reset(self) -> None:
-        """Forget all results, and begin the grace time. The first pass ends it."""
+        """Discard all results and begin the grace period, which the first passing probe ends."""
         if self._probe is not None:
             self._probe.close()
         self._probe = None
@@ -42,7 +45,7 @@ class Check:
 
     @property
     def due(self) -> float:
-        """When `poll` has work again, unless a probe ends earlier."""
+        """The time at which `poll` must next be called, unless a probe exits earlier."""
         if self._probe is None:
             return self._due
         return self._began + (0 if self._probe.has_ended() else self.settings.timeout_s)
@@ -74,7 +77,7 @@ class Check:
 
 
 def _probe(kind: str, target: str, *, verify: bool) -> Callable[[], object]:
-    """A function for a new process. It raises an exception if the check fails."""
+    """Return a probe to run in a child process. It raises or exits nonzero if the check fails."""
     if kind == "command":
         environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
         return lambda: os.execve("/bin/sh", ["sh", "-c", target], environment)  # noqa: S606
@@ -90,7 +93,7 @@ def _connect(host: str, port: int) -> socket.socket:
 
 
 def _http_probe(target: str, *, verify: bool) -> Callable[[], None]:
-    """Only the status line of the response matters. http.client would cost each agent 3 MiB."""
+    """Return a probe that reads only the HTTP status. http.client would cost each agent 3 MiB."""
     from urllib.parse import urlsplit  # noqa: PLC0415 - only for such checks
 
     url = urlsplit(target)

@@ -18,7 +18,7 @@ _OTHER_VERBS = {
     *("exec", "pull", "build", "stop", "kill", "rm", "down", "logs", "wait", "inspect", "cp"),
     *("image", "network", "volume", "secret", "service", "stack"),
 }
-"""The words after one of these are no verbs, as in `docker network create`."""
+"""Verbs that start nothing. Later words are not verbs, as in `docker network create`."""
 
 
 class Client(NamedTuple):

@@ -25,12 +25,12 @@ SETTLE_S = 1.0
 """The time that journald gets to store a message. It also limits how often the journal is read."""
 TIMEOUT_S = 20.0
 RECENT_S = 30.0
-"""A loop counts only for this long after its last crash, so a set that has calmed down stays."""
+"""A crash loop counts only for this long after its last crash, so a recovered set does not move."""
 _MOST_MESSAGES = 1000
 
 
 class Crashes:
-    """Counts the crashes during one turn of this host. Call `poll` often; it never waits."""
+    """Counts the crashes since this host started the set. Call `poll` often; it never blocks."""
 
     def __init__(self, limit: CrashLimit, host: Host) -> None:
         self._limit = limit
@@ -54,7 +54,9 @@ class Crashes:
         return f"has failed ({count} or more crashes in {duration(round(window_s * 1000))})"
 
     def poll(self, units: Sequence[str], invocations: Sequence[str]) -> None:
-        """`invocations` change whenever one of the `units` starts or stops."""
+        """Start or collect a journal query, if one is due.
+
+        `invocations` must change whenever one of the `units` starts or stops."""
         now = self._host.now()
         if self._limit.most and self._invocations not in (None, invocations):
             self._due = min(self._due, now + SETTLE_S)

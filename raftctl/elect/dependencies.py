@@ -1,4 +1,4 @@
-"""What a set needs from the units outside it: `required` and `failed_dependency`."""
+"""Finds the units that a set requires, and the one that has prevented its start."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""`Election`: drives the state machine of states.py. `run` returns when this process must end.
+"""`Election`: the agent's main loop, which drives the state machine in states.py.
 
-The states without the lock are here. service.py has those with it.
+service.py implements the states from CLAIMING to RESTARTING. This module implements all others.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from raftd.errors import CallFailed, Invalid, LeaseLost
 from raftd.workloads.status import Status
 
 PATIENCE_S = 10.0
-"""A set that runs already at the start may go on so long until the cluster answers."""
+"""How long a set that is already running when the agent starts may wait for the lock."""
 HANDOVER_S = 0.05
-"""How often a former holder looks whether its successor runs the set."""
+"""How often a former holder checks whether its successor has started the set."""
 REFUSED_S = 3600.0
-"""A refused set that never had the lock is stopped at once, but killed only after so long."""
+"""A refused set that never had the lock is stopped immediately, but killed only after this time."""
 
 
 class Election:
-    """One process of the agent."""
+    """Runs the method of each state, and applies the event that the method returns or raises."""
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
@@ -41,16 +41,20 @@ class Election:
         self._host = agent.host
         self._tenure = agent.tenure
         self._service = Service(agent)
-        """A new one for each time in the queue, and after each hold."""
+        """Replaced each time the host passes through JOINING, which includes the end of a hold."""
         self._interrupt = Interrupt(Event.TERMINATED)
-        """The last one. It says why the set is stopped."""
+        """The most recent interrupt. In STOPPING, it is the reason for the stop."""
         self._refusal: Failure | None = None
+        """The error that `run` raises after the set has stopped."""
         self._is_elected = True
-        """False when the agent has ended, and is no longer enabled."""
+        """False once the agent has finished, if it is not enabled and has no hold."""
 
     def run(self, problem: Failure | None = None) -> None:
-        """Raises Failure, after it has stopped the set: `problem`, or why the set is not safe.
-        If the agent is REPLACED afterwards, the caller must execute its successor."""
+        """Run the agent until this process must exit or re-execute itself.
+
+        If the agent refuses to run, this stops the set and then raises Failure: either `problem`
+        or the reason why the set is unsafe. If the final state is REPLACED, the caller must execute
+        the successor."""
         self._drive(lambda: self._admit(problem))
         if self._refusal is not None:
             self._host.status(str(self._refusal))
@@ -60,7 +64,7 @@ class Election:
                 self._agent.queue.drop_record()
 
     def finish(self) -> None:
-        """If the last process was killed while it should stop the set, do that for it."""
+        """Stop the set on behalf of a previous process that was killed during its shutdown."""
         self._drive(self._pick_up)
 
     def _drive(self, begin: Callable[[], Event]) -> None:
@@ -96,7 +100,7 @@ class Election:
     # ---- NEW
 
     def _admit(self, problem: Failure | None) -> Event:
-        """Raises Failure."""
+        """Discover the set and take over from the previous process. Raises Failure to refuse."""
         agent, tenure = self._agent, self._tenure
         if tenure.may_be_running:
             tenure.become_ready()  # for the watchdog
@@ -123,20 +127,21 @@ class Election:
         return Event.ADMITTED
 
     def _pick_up(self) -> Event:
-        self._host.must_end = True  # the last process has got the signal
+        self._host.must_end = True  # the previous process received the signal
         if self._tenure.may_be_running:
             self._resume()
             self._agent.find_set(self._agent.wait)
         return Event.TERMINATED
 
     def _resume(self) -> None:
-        """Nothing keeps the last process's lease alive, so this comes before all else."""
+        """Resume the previous process's lease. This comes first, because nothing is renewing it."""
         if self._tenure.lease:
             with suppress(CallFailed):
                 self._tenure.join(self._agent.standing)
 
     def _resume_and_wait(self) -> None:
-        """The node may have been restarting, and systemd may take longer than the lease lasts."""
+        """Retry resuming the lease while waiting for systemd, which may take longer than the TTL.
+        The first attempt fails if the node is restarting."""
         if self._tenure.may_be_running and self._tenure.position.claim is Claim.INHERITED:
             self._resume()
         self._agent.wait()
@@ -144,7 +149,7 @@ class Election:
     # ---- JOINING
 
     def _join(self) -> Event:
-        """Raises Failure."""
+        """Join the queue, retrying until that succeeds. Raises Failure for invalid settings."""
         agent, tenure = self._agent, self._tenure
         while not self._host.must_end:
             tenure.renew()
@@ -170,7 +175,8 @@ class Election:
         return self._tenure.place is not None
 
     def _look_around(self) -> None:
-        """Without the lock. If a unit was started despite the guard, it must stop at once."""
+        """Follow changes of the set while this host lacks the lock. If a unit was started despite
+        the guard, require an immediate stop."""
         agent = self._agent
         if not self._tenure.may_be_running or self._tenure.hold:
             agent.refresh(agent.wait)
@@ -210,7 +216,7 @@ class Election:
             self._stand_by(returning)
 
     def _stand_by(self, returning: Returning) -> None:
-        """Tell the others about this host, and wait a moment for the lock."""
+        """Publish this host's status and report, and wait briefly for the lock."""
         agent, place = self._agent, self._place
         is_behind = place.waiting is not None
         if is_behind:
@@ -228,7 +234,8 @@ class Election:
         self._host.pause(0)
 
     def _is_handing_over(self) -> bool:
-        """End this agent's MOVE turn when the next holder has started the set, or has failed to."""
+        """Return whether this agent still has the MOVE turn. End the turn when the next holder has
+        started the set, or has failed to."""
         turns = self._host.turns
         if turns.has(MOVE):
             with suppress(CallFailed, IndexError):

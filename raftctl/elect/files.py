@@ -1,4 +1,4 @@
-"""`Files`: what the agent of the unit NAME keeps on its host.
+"""`Files`: the state that the agent of the unit NAME keeps on its host.
 
 /run/raftd-elect/NAME           The permit. Each unit of the set has a drop-in, the guard, with
                                 ConditionFileNotEmpty= for it. While this host may run the set, it
@@ -9,17 +9,17 @@
                                 none in maintenance mode, and earlier releases write none.
 /run/raftd-elect/IP-24.deadline A link to that file for each address: see raftctl.address.deadline.
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
-/run/raftd-elect/NAME.agent     Exists while an agent looks after the set.
-/run/raftd-elect/AGENT.failed   Why the service AGENT has failed. Its unit file writes this.
+/run/raftd-elect/NAME.agent     Exists while an agent manages the set.
+/run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
 /run/raftd-elect/*.news         Results of queries that all agents share: see news.py.
 /etc/raftd/elected/NAME.set     A line for each unit: the fields of `Member`. From this, the
-                                generator in packaging/ makes the guards, also at boot.
+                                generator in packaging/ creates the guards, also at boot.
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 
-The last ones are in /etc because generators run before a separate /var is mounted.
-raftctl.fence.files has those that the agent shares with the fence keeper.
+The last three are in /etc because generators run before a separate /var is mounted.
+raftctl.fence.files describes the files that the agent shares with the watchdog daemon.
 """
 
 # ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123, PTH211
@@ -41,7 +41,7 @@ from raftctl.margins import Margins
 from raftctl.plain_files import DRBD_MAJOR, mounts, names_in, numbers_in, overwrite, remove, text_of
 
 TOP = ""
-"""All paths begin with this."""
+"""The prefix of all paths, which tests replace."""
 _UNIT_FILES = ("/etc/systemd/system", "/run/systemd/system", "/lib/systemd/system")
 _NAMES_A_UNIT = re.compile(r"^\s*(?:PartOf|Unit|Service)\s*=(.*)", re.MULTILINE)
 _ALIASES = re.compile(r"^\s*Alias\s*=(.*)", re.MULTILINE)
@@ -55,7 +55,7 @@ _INVOCATION = "invocation:"
 
 
 class Memory(NamedTuple):
-    """`until` is None if the agent did not have the lock."""
+    """The lease as saved for the next process. `until` is None if the set was not running here."""
 
     lease: int
     until: float | None
@@ -63,7 +63,7 @@ class Memory(NamedTuple):
 
 
 class Files(FenceFiles):
-    """Methods that write raise OSError."""
+    """Reads and writes the files of one agent. Methods that write raise OSError."""
 
     def __init__(self, name: str, top: str | None = None) -> None:
         super().__init__(name, TOP if top is None else top)
@@ -77,6 +77,7 @@ class Files(FenceFiles):
     # ---- the lease and the permit
 
     def remember(self, memory: Memory, *, permits: bool) -> None:
+        """Save the lease and its deadline. Open the start guard if `permits`, or else close it."""
         lease, until, margins = memory
         stop_ms = -1 if margins.stop_s is None else margins.stop_s * 1000
         numbers = (lease, (until or 0) * 1000, margins.ttl_s * 1000, stop_ms)
@@ -103,8 +104,9 @@ class Files(FenceFiles):
                     os.unlink(link)
 
     def recall(self) -> Memory | None:
+        """Return the lease that `remember` has saved, or None if there is none."""
         own, permit = numbers_in(f"{self._permit}.lease"), numbers_in(self._permit)
-        if len(permit) == 2 and permit[:1] != own[:1]:  # an agent of 0.1 has written it
+        if len(permit) == 2 and permit[:1] != own[:1]:  # written by an agent of raftd 0.1
             return Memory(permit[0], permit[1] / 1000, Margins())
         if len(own) != 4:
             return None
@@ -122,7 +124,7 @@ class Files(FenceFiles):
         return os.path.exists(f"{self._permit}.agent")
 
     def retire(self) -> bool:
-        """The agent ends. Returns whether the unit is still elected on this host."""
+        """Clean up when the agent exits. Return whether the unit is still elected on this host."""
         remove(f"{self._permit}.agent")
         if self.hold() is not None:
             return True
@@ -141,7 +143,7 @@ class Files(FenceFiles):
         return text_of(f"{self._run}/{name}.news")
 
     def save_news(self, name: str, text: str) -> None:
-        """If this fails, each agent makes its own query."""
+        """Share a query result with the other agents. If this fails, each makes its own query."""
         with suppress(OSError):
             overwrite(new := f"{self._permit}.new", text.encode())
             os.replace(new, f"{self._run}/{name}.news")
@@ -169,7 +171,7 @@ class Files(FenceFiles):
     # ---- sets
 
     def members(self, name: str | None = None) -> list[Member]:
-        """A set as it was saved. Until then, it has only its elected unit."""
+        """Return the saved members of a set, or only its elected unit if it was never saved."""
         name = name or self._name
         if not os.path.exists(path := f"{self._saved}/{name}.set"):
             return [Member(name, "elected")]
@@ -184,7 +186,7 @@ class Files(FenceFiles):
         return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
 
     def save(self, members: Sequence[Member], others: dict[str, list[Member]]) -> bool:
-        """Returns False, and saves nothing, if `others` are no longer the other sets."""
+        """Save the set. Return False without saving if the other sets no longer equal `others`."""
         former, self._addresses = self._addresses, _addresses_in(members)
         self._unlink(former - self._addresses)
         path = f"{self._saved}/{self._name}.set"
@@ -205,7 +207,8 @@ class Files(FenceFiles):
             self._replace(path, text, sync=False)
 
     def elected(self) -> set[str]:
-        """The units whose agents are enabled, run or have a hold. The generator finds the same."""
+        """Return the units whose agents are enabled, are running or have a hold. The generator
+        uses the same rule."""
         found = {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
         found |= {each[:-5] for each in names_in(self._saved) if each.endswith(".hold")}
         return found.union(*map(self._enabled_in, _UNIT_FILES[:2]))
@@ -220,19 +223,21 @@ class Files(FenceFiles):
                 yield from map(elected_by, filter(_is_agent, names_in(f"{top}/{wants}")))
 
     def unregistered_agents(self) -> list[str]:
-        """Other agents that run but have not registered. One that has started since this version
-        was installed is about to register, and is left out: at boot, all agents are like that."""
+        """Return the other agents that are running but have not registered.
+
+        An agent that started after this version was installed is omitted, because it is about to
+        register. At boot, that applies to all agents."""
         installed_ns = os.stat(__file__).st_ctime_ns
         agents = [e for e in self.started() if _is_agent(e) and self._start_ns(e) < installed_ns]
         names = {each: elected_by(each) for each in agents}
         known = {f"{self._name}.agent", *names_in(self._run)}
         return sorted(agent for agent, name in names.items() if f"{name}.agent" not in known)
 
-    # ---- what others have put on this host
+    # ---- files that other programs have put on this host
 
     def lacks(self, program: str, elsewhere: Sequence[str]) -> bool:
-        """Whether a unit's program is certainly missing. The directories `elsewhere` may have
-        another content when it starts."""
+        """Return whether a unit's program is certainly missing. Nothing is assumed about the
+        directories in `elsewhere`, whose content may be different when the unit starts."""
         paths = [program] if program.startswith("/") else [f"{d}/{program}" for d in _PROGRAMS]
         unknown = tuple(f"{each}/" for each in elsewhere)
         if any(each.startswith(unknown) for each in paths):
@@ -255,32 +260,33 @@ class Files(FenceFiles):
         return [path for device, path in found if device.startswith(f"{DRBD_MAJOR}:")]
 
     def rivals(self, ip: str) -> list[str]:
-        """The MAC addresses of other devices with a floating address: see raftctl.address.main."""
+        """Return the MAC addresses of other devices that use `ip`: see raftctl.address.main."""
         with suppress(OSError):  # the user raftd writes the file
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
             with open(os.open(f"{self._top}/run/raftd-address/{ip}", flags), "rb", 0) as file:
                 return _MAC.findall((file.read(180) or b"").decode(errors="replace"))
         return []
 
-    # ---- what systemd shows in files. This needs no process, so it can be asked often.
+    # ---- systemd's state in /run. Reading it needs no process, so it can be polled often.
 
     def guarded(self) -> set[str]:
         top, guard = f"{self._top}/run/systemd/generator", f"zz-raftd-{self._name}.conf"
         return {each[:-2] for each in names_in(top) if os.path.exists(f"{top}/{each}/{guard}")}
 
     def generation(self) -> int:
-        """This changes when systemd is reloaded."""
+        """Return a number that changes whenever systemd is reloaded."""
         with suppress(OSError):
             return os.stat(f"{self._top}/run/systemd/generator").st_ctime_ns
         return 0
 
     def started(self) -> set[str]:
-        """The units that have run a process and have not stopped since."""
+        """Return the units that have run a process and have not stopped since."""
         names = names_in(f"{self._top}/run/systemd/units")
         return {each.removeprefix(_INVOCATION) for each in names if each.startswith(_INVOCATION)}
 
     def invocation(self, unit: str) -> str:
-        """This is new at each start. It is empty for a unit that is not in `started`."""
+        """Return the unit's invocation ID, which is new at each start. Return an empty string for a
+        unit that is not in `started`."""
         with suppress(OSError):
             return os.readlink(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}")
         return ""
@@ -296,7 +302,10 @@ class Files(FenceFiles):
         return 0
 
     def hints(self) -> dict[str, set[str]]:
-        """For each unit, those that may be its parts or triggers. systemd has the last word."""
+        """Scan the unit files, and map each unit to the units that may be its parts or triggers.
+
+        These are only candidates, which systemd must confirm. ALIAS and NEEDS_A_PATH form
+        additional keys."""
         found: dict[str, set[str]] = {}
         for directory in _UNIT_FILES:
             for entry in names_in(top := f"{self._top}{directory}"):

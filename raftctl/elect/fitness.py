@@ -1,9 +1,10 @@
-"""`Fitness`: how the set has fared on this host, and therefore whether the host is a standby.
+"""`Fitness`: the set's recent failures on this host, which decide whether the host is eligible.
 
-After a failure the host rests, for longer each time. If the set never came up, or fails repeatedly,
-the host is also marked as broken. Only a start can show that it was repaired, and a start would
-interrupt the set where it works. A broken host therefore offers itself again only while the holder
-is unhealthy, and only after a back-off that doubles with each failure.
+After a failure, the host *rests*: it does not start the set for a time that doubles with each
+failure. If the set never came up, or fails repeatedly, the host is also marked as *broken*. Only a
+start can show that it was repaired, and a start would interrupt the set where it works. A broken
+host therefore *offers* itself as a standby only while the holder is unhealthy, and only after a
+back-off that also doubles with each failure.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from raftd.workloads.status import Status
 LONGEST_REST_S = 60.0
 FIRST_BACKOFF_S, LONGEST_BACKOFF_S = 10.0, 300.0
 SHORT_S = 10.0
-"""The second failure in a row breaks a host if the run was shorter than this, else the third."""
+"""After a run shorter than this, two consecutive failures mark the host as broken, not three."""
 GOOD_S = 300.0
 """If the set has run for this long, earlier failures are forgotten."""
 
@@ -25,10 +26,11 @@ GOOD_S = 300.0
 @dataclass
 class Fitness:
     failure: str = ""
-    """How the set has last failed here."""
+    """The description of the last failure. It becomes part of the host's status in the store."""
     count: int = 0
     """The number of failures in a row."""
     rest_s: float = 0.0
+    """The length of the last rest, which the next failure doubles."""
     rests_until: float = 0.0
     """The host does not start the set before this time."""
     is_broken: bool = False
@@ -38,7 +40,7 @@ class Fitness:
     """The host appears as a working standby although it is broken."""
 
     def state(self, now: float) -> str:
-        """Return the text for the queue."""
+        """Return the status to publish in the queue."""
         if now < self.rests_until:
             return self.failure
         if self.is_broken and not self.is_offered:
@@ -59,7 +61,10 @@ class Fitness:
         self.rests_until = now + self.rest_s
 
     def fail(self, failure: str, up_since: float | None, now: float, *, breaks: bool) -> None:
-        """`up_since` is None if the set never came up. `breaks` marks the host in any case."""
+        """Record a failure that counts against the host.
+
+        `up_since` is None if the set never came up. `breaks` marks the host as broken even after a
+        first failure."""
         if up_since is not None and now >= up_since + GOOD_S:
             self.forget()
         self.count += 1

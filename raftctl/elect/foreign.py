@@ -1,4 +1,4 @@
-"""`Foreign`: what the agent knows about workloads that run outside the set's services.
+"""`Foreign`: tracks workloads, such as containers, that run outside the set's services.
 
 A container belongs to its engine, not to the service that runs `docker run`. It is protected if it
 runs in a slice of the set, which the agent kills like a service. Otherwise, only the service's
@@ -18,9 +18,9 @@ from raftctl.elect.unit_set import Member, foreign_slices
 from raftctl.text import clean
 
 FIRST_LOOK_S = 10.0
-"""The holder examines the containers so long after a start, and then less and less often."""
+"""The holder inspects the containers this long after a start, and then at growing intervals."""
 RECHECK_S = 30.0
-"""The longest interval while something is wrong. An engine also gets so long to answer."""
+"""The longest interval while a problem persists. It is also the timeout of an inspection."""
 RARE_LOOK_S = 600.0
 _FIELDS = (
     *(".Name", ".State.Running", ".HostConfig.CgroupParent", ".HostConfig.RestartPolicy.Name"),
@@ -31,19 +31,20 @@ _NO_RESTART = {"", "no", "never"}
 
 
 class Foreign:
-    """`spared` has the services whose stop commands survive the kill. The value is True for a
-    service that had no processes when its stop began. The next agent process inherits it."""
+    """Reports unprotected workloads, and decides which stop commands survive a kill."""
 
     def __init__(self, name: str, host: Host) -> None:
         self._name = name
         self._host = host
         self.spared = host.recall_spared(name)
+        """The services whose stop commands survive the kill. The value is True if the service had
+        no processes when its stop began. The next agent process inherits this."""
         self._clients: dict[str, list[Client]] | None = None
-        """For each service that runs some. None until the units have been read."""
+        """The clients of each service that runs any. None until the units have been read."""
         self._slices: dict[str, str] = {}
         """The control groups of the slices that can protect a workload, by their names."""
         self._observed: list[str] = []
-        """What was wrong with the running workload at the last look."""
+        """The problems that the last inspection found in the running workload."""
         self._since = ""
         """When the elected unit was started. Empty unless the set runs here."""
         self._look_at = self._interval_s = 0.0
@@ -120,7 +121,7 @@ class Foreign:
     # ---- sparing stop commands
 
     def prepare_stop(self, units: Mapping[str, Unit], empty: Collection[str]) -> None:
-        """Decide whose stop commands are spared. `empty` are active and have no processes."""
+        """Decide whose stop commands are spared. `empty` are the active units without processes."""
         self._spare({*empty, *self._still_stopping(units)}, is_stopping=True)
 
     def prepare_start(self, units: Mapping[str, Unit]) -> None:
@@ -135,8 +136,11 @@ class Foreign:
         return [name for name in known if not units[name].is_active and not units[name].has_ended]
 
     def _spare(self, empty: Collection[str], *, is_stopping: bool = False) -> None:
-        """A stop command that is not the only way is killed, because it may wait for an engine
-        that hangs. The stop would then not be confirmed, and a fence would reset the host."""
+        """Update `spared` and save it for the next agent process.
+
+        A stop command is spared only if nothing else can stop the workload. Any other is killed,
+        because it may wait for an engine that hangs. The stop would then not be confirmed, and
+        fencing would reset the host."""
         if self._clients is None:
             spared = {name: False for name, was_empty in self.spared.items() if not was_empty}
             spared |= dict.fromkeys(empty, True)

@@ -1,8 +1,9 @@
-"""`Holding`: the agent's half of `raftctl units hold` and `resume`. Call `follow` regularly.
+"""`Holding`: the agent's side of maintenance mode (`raftctl units hold` and `resume`).
 
-A hold is a lease of ten years. It has a key in the queue of each lock of the set, next to the
-agent's own. So the locks stay taken when the agent's session ends, even for agents that know
-nothing of holds. A key gets there by deleting the waiting keys before it; their owners queue again.
+A hold is a lease with a TTL of ten years. It has a key in the queue of each lock of the set, next
+to the agent's own key. The locks therefore stay taken when the agent's session expires, even for
+agents that do not support holds. A key moves up in a queue by deleting the waiting keys ahead of
+it, whose owners then queue again.
 
     step       set by    meaning
     asked      hold      a request with a short lease of its own. Anybody may withdraw it
@@ -30,16 +31,18 @@ TTL_S = 3650 * 86_400
 
 
 class Holding:
-    """`lease` is that of a hold for this host, in any step, or 0."""
+    """Advances a hold through its steps. Call `follow` regularly."""
 
     def __init__(self, queue: Queue, tenure: Tenure) -> None:
         self._queue = queue
         self._tenure = tenure
         self._key = f"{HOLDS}{queue.unit}"
         self._confirmed: tuple[Item, Sequence[str]] | None = None
+        """The record and the further locks for which the hold was last saved."""
         self._granted: dict[Item, int] = {}
-        """For a request, in case its transaction must be repeated."""
+        """The lease granted for a request, which is reused if the transaction must be retried."""
         self.lease = 0
+        """The lease of this host's hold in any step, or 0. `Tenure.hold` has only a saved hold."""
 
     def follow(self, place: Place, further: Sequence[str]) -> None:
         """Take the next step. `further` are the set's other locks. Raises CallFailed, OSError."""
@@ -78,7 +81,7 @@ class Holding:
         if hold.lease != self.lease:  # the set has moved meanwhile
             queue.write(Delete(item.key), only_if=_unchanged(item))
             return False
-        # A key in a queue is listed under the node that has granted its lease.
+        # A key in a queue is listed under the node that granted its lease.
         if item not in self._granted:
             self._granted = {item: queue.grant(TTL_S)}
         lease = self._granted[item]
@@ -92,7 +95,7 @@ class Holding:
     def _keep(self, place: Place, further: Sequence[str], item: Item, hold: Hold) -> None:
         self._queue.claim(hold.lease, further)
         if not self._close_ranks(place.lease, hold.lease, further) and not self._tenure.hold:
-            self._queue.revoke(hold.lease)  # another host has got a lock before the hold
+            self._queue.revoke(hold.lease)  # another host acquired a lock before the hold
             return
         self._tenure.save_hold(hold.lease)
         self._tenure.permit()
@@ -116,7 +119,9 @@ class Holding:
         queue.revoke(self.lease)
 
     def _close_ranks(self, holder: int, heir: int, further: Sequence[str]) -> bool:
-        """Returns True if the lease `heir` has each lock, or gets it directly after `holder`."""
+        """Move the lease `heir` up to directly behind `holder` in the queue of each lock.
+
+        Return True if `heir` now has each lock, or is next in line for it."""
         is_next = True
         for unit in (self._queue.unit, *further):
             leases = [each.lease for each in self._queue.candidates(unit, stale=False)]

@@ -26,12 +26,14 @@ _SCRIPT_BYTES = 1 << 16
 _SPARED = "/run/raftd-elect/{}.spared"
 """A line for each service in `Foreign.spared`: its name, and 1 or 0."""
 _killed: list[int] = []
-"""Children that have not been reaped. One that waits for a disk may take long to end."""
+"""Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
 
 
 class Command:
-    """A child process: systemctl with these words, or a function. If it cannot be started now,
-    `problem` says why, and it has ended at once and has printed nothing."""
+    """A child process that runs systemctl with the given arguments, or a function.
+
+    If the process cannot be started, it counts as having exited without output, and `problem` has
+    the reason."""
 
     def __init__(self, work: tuple[str, ...] | Callable[[], object]) -> None:
         self.status: int | None = None
@@ -43,7 +45,7 @@ class Command:
         except OSError as error:
             self.status = 1
             self.problem = os.strerror(error.errno or 0)
-            # The attempt may have left a signal, which would end the next pause at once.
+            # The attempt may have left a signal pending, which would cut the next pause short.
             signal.sigtimedwait({signal.SIGCHLD}, 0)
 
     def _spawn(self, words: tuple[str, ...]) -> int:
@@ -61,7 +63,7 @@ class Command:
         status = 1
         try:
             os.setsid()
-            os.nice(max(0, -os.nice(0)))  # a check is in no hurry
+            os.nice(max(0, -os.nice(0)))  # do not inherit the agent's raised priority
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
@@ -75,15 +77,15 @@ class Command:
 
     def has_ended(self, *, wait: bool = False) -> bool:
         if self.status is None:
-            # It stays a zombie until `close`, so no other process can get its number.
+            # The child stays a zombie until `close`, so its PID cannot be reused.
             flags = os.WEXITED | os.WNOWAIT | (0 if wait else os.WNOHANG)
             if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
                 self.status = ended.si_status
         return self.status is not None
 
     def close(self) -> str:
-        """Kill it and its children, and return what it has printed. systemd goes on with what a
-        systemctl has asked for."""
+        """Kill the process and its children, and return its output. systemd still completes any
+        job that systemctl has requested."""
         if self._pid:
             os.kill(self._pid, signal.SIGKILL)
             with suppress(ProcessLookupError):
@@ -105,7 +107,9 @@ def _file_in_memory() -> int:
 
 
 def ask(names: Sequence[str]) -> list[Unit]:
-    """For commands that have no deadline. Raises Failure."""
+    """Query systemd about units, and block until it responds. Raises Failure.
+
+    The agent has deadlines, so it uses `Systemctl.ask` instead."""
     command = Command(show(*names))
     command.has_ended(wait=True)
     found = read(command.close())
@@ -121,16 +125,21 @@ def address_program() -> Callable[[Sequence[str]], int]:
 
 
 class Host:
-    """`must_end` becomes true when SIGTERM arrives, and `must_reload` when SIGHUP does."""
+    """The agent's interface to the operating system.
+
+    Signals are handled only in `pause`. SIGTERM and SIGINT set `must_end`, and SIGHUP sets
+    `must_reload`."""
 
     def __init__(self) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         self.must_end = self.must_reload = False
         self.turns = Turns()
         self._fed = 0.0
+        """When systemd's watchdog was last fed."""
         self._watchdog_s = 0.0
         self._told = ""
         self._killers: dict[str, Command] = {}
+        """The last `systemctl kill` for each unit whose control group is not accessible."""
         self._groups = Groups()
         self._escaped: dict[str, Escaped] = {}
 
@@ -139,7 +148,8 @@ class Host:
     settings = staticmethod(load)
 
     def hurry(self) -> None:
-        """On a busy host, the agent must still confirm a stop before the watchdog resets it."""
+        """Raise the agent's priority, so that even on a busy host it can confirm a stop before the
+        watchdog resets the host."""
         with suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, 0, _FENCED_NICENESS)
 
@@ -155,13 +165,14 @@ class Host:
         return received is not None and received.si_signo != signal.SIGURG
 
     def feed(self, watchdog_s: float, *, now: bool = False) -> None:
-        """systemd replaces this process if it does not call this again in time."""
+        """Feed systemd's watchdog, and set its timeout. systemd replaces this process unless it
+        calls this method again in time."""
         if now or watchdog_s != self._watchdog_s or self.now() >= self._fed + watchdog_s / 5:
             self._fed, self._watchdog_s = self.now(), watchdog_s
             _notify(f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1")
 
     def tell(self, status: str) -> None:
-        """For `systemctl status`, and for the journal."""
+        """Show a status in `systemctl status` and log it, unless it is unchanged."""
         if status != self._told:
             self._told = status
             self.status(status)
@@ -175,7 +186,7 @@ class Host:
             print(line, flush=True)
 
     def begin(self, *words: str) -> Command:
-        """Start a systemctl."""
+        """Start systemctl with these arguments, without waiting for it."""
         command = Command(words)
         if command.problem:
             self.tell(f"cannot run systemctl: {command.problem}")
@@ -185,23 +196,24 @@ class Host:
         return Command(work)
 
     def processes(self, group: str) -> list[int]:
-        """Those in a control group and below it."""
+        """Return the PIDs in a control group and its descendants."""
         return self._groups.processes(group)
 
     def escaped(self, unit: str, group: str, named: Sequence[int] = ()) -> list[int]:
-        """The unit's processes outside its group. Ask regularly, or orphans are not found."""
-        if unit.endswith(".slice"):  # it has exactly what others have put into it
+        """Return the unit's PIDs outside its control group. Call this regularly, or orphaned
+        processes are missed."""
+        if unit.endswith(".slice"):  # a slice consists only of its control group
             return []
         if unit not in self._escaped:
             self._escaped[unit] = Escaped(self._groups)
         return self._escaped[unit].find(group, named)
 
     def forget(self, kept: Collection[str]) -> None:
-        """Follow the processes of no other units any more."""
+        """Stop tracking the escaped processes of all units except those in `kept`."""
         self._escaped = {unit: each for unit, each in self._escaped.items() if unit in kept}
 
     def is_empty(self, unit: str, group: str) -> bool:
-        """True only if it is certain that a unit has no processes."""
+        """Return True only if the unit certainly has no processes."""
         return self._groups.can_see(group) and not (
             self.processes(group) or self.escaped(unit, group)
         )
@@ -281,6 +293,6 @@ def _signal(pids: Sequence[int], number: int) -> None:
 
 
 def _notify(message: str) -> None:
-    """The set must be looked after even if systemd does not listen."""
+    """Notify systemd. Errors are ignored, because the agent must keep managing the set."""
     with suppress(OSError):
         systemd.notify(message, timeout_s=0.01)

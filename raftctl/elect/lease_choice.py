@@ -1,4 +1,4 @@
-"""`LeaseChoice`: the times of an agent's next lease, which depend on its set and on the cluster.
+"""`LeaseChoice`: chooses the margins of an agent's next lease, given its set and the cluster.
 
 The short default TTL of addresses cannot outlast an election, so it needs a direct lease. Below
 feature level 4 there are none, and such a set gets the default of services instead.
@@ -20,7 +20,8 @@ LEVEL_S = 5.0
 
 
 class LeaseChoice:
-    """`wanted` are the times that a new lease should have."""
+    """Knows the margins that a new lease should have: `wanted`, or `_fallback` if the lease cannot
+    be direct."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host) -> None:
         self._settings = settings

@@ -1,4 +1,4 @@
-"""What the agent adds to the client library's locks and connections."""
+"""The agent's extensions of the client library's lock and network classes."""
 
 from __future__ import annotations
 

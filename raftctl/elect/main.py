@@ -1,5 +1,5 @@
-"""`main`: the process of raftd-elect@UNIT. It does not load click, which would cost each agent
-memory and startup time. raftctl.commands.elect handles options and incorrect use."""
+"""The entry point of raftd-elect@UNIT. It does not import click, which would cost each agent memory
+and startup time. raftctl.commands.elect handles options and usage errors."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from raftctl.text import clean
 _FITNESS = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
 _TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
-"""This variable carries `Tenure.token` over."""
+"""This variable passes `Tenure.token` to the successor in a reload."""
 
 
 def main() -> int:
@@ -45,7 +45,7 @@ def main() -> int:
 
 
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
-    """Return when the agent has stopped. Raises Failure if it refuses its set or its settings."""
+    """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
     # If the file is invalid, a holder continues with the times and the fence of its lease.
     memory, problem = Files(name).recall(), None
     chosen = settings.Settings()
@@ -54,7 +54,7 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     try:
         chosen = settings.load(name)
         _check_nodes(node, socket)
-    except Failure as failure:  # the set may run here, and must be looked after first
+    except Failure as failure:  # raised later, because the set may be running here
         problem = failure
     queue = Queue(name, node, socket, SignallingNetwork())
     agent = Agent(chosen, queue, Host(), Files(name))
@@ -82,7 +82,7 @@ def _execute_again(host: Host) -> None:
 
 
 def _check_nodes(node: str | None, socket: str | None) -> None:
-    """Raises Failure if several nodes run here, and none was chosen. There may be none yet."""
+    """Raise Failure if several nodes run here and none was chosen. Having no node yet is valid."""
     try:
         discovery.find(node, socket)
     except Failure as failure:

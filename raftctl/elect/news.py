@@ -29,6 +29,7 @@ class News:
         self._files = files
         self._node = ""
         self._states: list[str] = []
+        """Each unit's line in systemd's list of units, as of the last `have_changed`."""
 
     def has_requests(self, place: Place) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""

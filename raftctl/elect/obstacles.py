@@ -1,7 +1,8 @@
-"""`Obstacles`: why this host cannot start the set, as far as it knows without trying.
+"""`Obstacles`: finds out, without trying, why this host cannot start the set.
 
-A host with obstacles is no standby. If the set runs nowhere, it still tries: the agent may be wrong
-about a program that a unit installs for itself. Only a `veto` forbids that.
+A host with obstacles is not an eligible standby. If the set runs nowhere, the host still tries to
+start it, because the agent may be wrong about a program that a unit installs for itself. Only a
+`veto` forbids that attempt. The descriptions of obstacles are published in the store.
 """
 
 from __future__ import annotations
@@ -38,14 +39,14 @@ _OTHER_FILES = (
     *("RootDirectory", "RootImage", "ExecSearchPath", "BindPaths", "BindReadOnlyPaths"),
     *("MountImages", "ExtensionImages", "ExtensionDirectories"),
 )
-"""A service with one of these does not find its programs where the agent looks."""
+"""A service with one of these settings does not find its programs where the agent looks."""
 _PACKAGED = ("/usr/bin/", "/usr/sbin/", "/usr/lib", "/bin/", "/sbin/", "/lib/")
 _DRBD = ("dev-drbd", "drbd@", "drbd-promote@")
 _VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
 
 
 class Obstacles:
-    """`found` has a sentence for each, as of the last `look`."""
+    """`found` has a description of each obstacle, as of the last `look`."""
 
     def __init__(self, runner: Runner, queue: Queue, host: Host, files: Files) -> None:
         self._runner = runner
@@ -53,13 +54,14 @@ class Obstacles:
         self._host = host
         self._files = files
         self._generation: int | None = None
+        """The `Runner.generation` for which the units were last read."""
         self._unloadable: list[str] = []
         self._programs: dict[str, list[str]] = {}
-        """For each, the services that run it."""
+        """The services that run each program."""
         self._elsewhere: list[str] = []
         """Directories whose content may be different when the set starts."""
         self._members: dict[str, str] | None = None
-        """For each IP address of a member, its name. None until the node has answered."""
+        """The name of the cluster member that has each IP address. None until the node responds."""
         self._resolved: dict[str, list[str]] = {}
         self._look_at = self._members_at = 0.0
         self._missing: list[str] = []
@@ -72,16 +74,18 @@ class Obstacles:
         self.forget()
 
     def forget(self) -> None:
-        """The set runs."""
+        """Clear the obstacles, because the set is running."""
         self.found: tuple[str, ...] = ()
         self.links: tuple[str, ...] = ()
         """The part of `found` that is about the network interfaces of the addresses."""
         self.veto = ""
+        """The first obstacle that forbids even an attempt to start the set, or an empty string."""
         self.refusal: Failure | None = None
-        """The veto, if only another set-up can end it."""
+        """The veto as an error, if only a change of the configuration can remove it."""
 
     def look(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
-        """A host that `hurries` has the lock, and asks only for what it has never known."""
+        """Update `found`. A host that `hurries` has the lock, so it requests the members' addresses
+        only if it has never read them."""
         self.look_at_files(wait)
         ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
         if ips and (self._members is None or (not hurries and self._host.now() > self._members_at)):
@@ -113,7 +117,7 @@ class Obstacles:
 
     @property
     def in_files(self) -> tuple[str, ...]:
-        """Those that `look_at_files` has found. A holder only reports them."""
+        """The obstacles that `look_at_files` has found. A holder only reports them."""
         return (*self._unloadable, *(f"{each} is missing" for each in self._missing))
 
     @property
@@ -170,7 +174,8 @@ class Obstacles:
         self._programs, self._generation, self._look_at = programs, generation, 0.0
 
     def _show_commands(self, service: str, wait: Wait) -> str:
-        """One question for each service: a command line may look like the end of an answer."""
+        """Return a service's commands as `systemctl show` prints them. Each service needs its own
+        call, because a command line can look like the end of a unit's output."""
         names = ",".join(("ExecStartPre", "ExecStart", *_OTHER_FILES))
         return Systemctl(self._host).do(wait, "show", f"--property={names}", "--", service)
 
@@ -193,7 +198,7 @@ class Obstacles:
             self._members_at = self._host.now() + MEMBERS_S
 
     def _resolve(self, hosts: Collection[str], wait: Wait) -> dict[str, list[str]]:
-        """Names are looked up by another process, because that may hang."""
+        """Resolve host names to IP addresses. A child process does that, because it may hang."""
         import ipaddress  # noqa: PLC0415 - only sets with an address need it
 
         found: dict[str, list[str]] = {each: [] for each in hosts}

@@ -1,5 +1,4 @@
-"""The processes of units, without asking systemd: `Groups`, `Escaped`, `stop_commands` and
-`users_of`."""
+"""Finds the processes of units through /proc and the control groups, without asking systemd."""
 
 # ruff: noqa: PTH110, PTH112, PTH115, PTH123 - pathlib would cost each agent 0.6 MB
 
@@ -28,14 +27,14 @@ class Groups:
         return bool(group) and os.path.exists(f"{self._top}/cgroup.controllers")
 
     def processes(self, group: str) -> list[int]:
-        """Those in a control group and below it."""
+        """Return the PIDs in a control group and its descendants."""
         found: list[int] = []
         for directory, _, _ in os.walk(f"{self._top}{group}") if group else ():
             found += [pid for pid in map(int, text_of(f"{directory}/cgroup.procs").split()) if pid]
         return found
 
     def kill(self, group: str) -> None:
-        """Raises OSError before Linux 5.14."""
+        """Kill all processes in a control group. Raises OSError before Linux 5.14."""
         with open(f"{self._top}{group}/cgroup.kill", "w") as file:
             file.write("1")
 
@@ -46,18 +45,18 @@ class Groups:
 
 
 class Escaped:
-    """The processes of one unit that have left its control group, as with PAMName=, su or
-    `systemd-run --scope`. They are the descendants of its processes, those that systemd names for
-    it, and all in a scope whose oldest process is one of these."""
+    """Tracks the processes of one unit that have left its control group, as with PAMName=, su or
+    `systemd-run --scope`. These are the descendants of its processes, the PIDs that systemd reports
+    for it, and all processes in a scope whose oldest process is one of those."""
 
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
         self._births: dict[int, int | None] = {}
-        """When each known process began. Its number alone could be given to another one."""
+        """The start time of each known process, which detects the reuse of its PID."""
         self._scopes: set[str] = set()
 
     def find(self, group: str, named: Iterable[int] = ()) -> list[int]:
-        """`named` are processes of the unit that systemd has just named."""
+        """Return the escaped PIDs. `named` are PIDs that systemd has just reported for the unit."""
         inside = set(self._groups.processes(group))
         known = {pid for pid, birth in self._births.items() if _birth(pid) == birth}
         known.update(named)
@@ -72,7 +71,8 @@ class Escaped:
         return sorted(self._births.keys() - inside)
 
     def _owns(self, group: str, family: set[int]) -> bool:
-        """Not so if an administrator has started the daemon in a login session."""
+        """Return whether `group` is a scope whose oldest process belongs to the unit. That excludes
+        a login session in which an administrator has started the daemon."""
         if not group.endswith(".scope"):
             return False
         born = [(_birth(pid), pid) for pid in self._groups.processes(group)]
@@ -99,7 +99,7 @@ def stop_commands(pids: Iterable[int], *, was_empty: bool) -> set[int]:
 
 
 def users_of(directory: str) -> list[str]:
-    """Some processes that keep a mount busy, as "bash 4711". This does not touch the mount."""
+    """Return some processes that keep a mount busy, as "bash 4711", without accessing the mount."""
     found = []
     for pid in filter(str.isdecimal, names_in("/proc")):
         links = ["cwd", "root", "exe", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
@@ -122,12 +122,12 @@ def _with_descendants(pids: set[int]) -> set[int]:
 
 
 def _status(pid: int) -> list[str]:
-    """The fields of proc_pid_stat(5) from the state on. Empty if there is no such process."""
+    """Return the fields of proc_pid_stat(5) from the state on, or none if the process is gone."""
     return text_of(f"/proc/{pid}/stat").rpartition(") ")[2].split()
 
 
 def _birth(pid: int) -> int | None:
-    """In clock ticks since the boot. None if it has ended."""
+    """Return a process's start time in clock ticks since boot, or None if it has exited."""
     fields = _status(pid)
     has_ended = not fields or (fields[0] in "ZX" and fields[17] == "1")  # no thread is left
     return None if has_ended else int(fields[19])

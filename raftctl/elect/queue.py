@@ -1,7 +1,7 @@
-"""`Queue`: what a host asks the cluster about the lock of its unit. `Place`: its place there.
+"""`Queue` makes the agent's calls to its node, and `Place` is its place in the queue for the lock.
 
-Keys are read from the state of this host's own node. That is new enough: when this host gets the
-lock, its node has already seen everything that was written before.
+Keys are read from the local node's state by default. That state is recent enough: when this host
+acquires the lock, its node has already applied everything that was written before.
 """
 
 from __future__ import annotations
@@ -37,18 +37,19 @@ refuses it, because too little time would be left for an election."""
 
 
 class _Hurried(Call[T]):
-    """A call for which the node waits only a moment for other members."""
+    """A call for which the node waits only briefly for other members."""
 
     def within(self, seconds: float | None) -> Parameters:
         return super().within(min(seconds or TIMEOUT_S, 0.05))
 
 
 class Place:
-    """A place in the queue. Its lease outlives this process. `state` is that of a Candidate."""
+    """This host's entry in the queue for the lock. Its lease outlives this process."""
 
     def __init__(self, lock: Lock, state: str) -> None:
         self._lock = lock
         self.state = state
+        """The status text that was last published. Empty just after the lease was resumed."""
 
     @property
     def status(self) -> Status:
@@ -60,12 +61,12 @@ class Place:
 
     @property
     def until(self) -> float:
-        """Until when nobody else can get the lock, if this host has it."""
+        """The time before which no other host can acquire the lock, if this host has it."""
         return self._lock.until
 
     @property
     def waiting(self) -> int | None:
-        """How many are before this host. None: it has the lock, or does not know it yet."""
+        """The number of entries ahead. None if this host has the lock or does not know yet."""
         return self._lock.waiting
 
     @property
@@ -103,8 +104,7 @@ class Place:
 
 
 class Queue:
-    """All methods raise CallFailed. `patience` returns the seconds that the next call may take,
-    and `meanwhile` runs while a call is slow."""
+    """The agent's calls to its node for one elected unit. All methods raise CallFailed."""
 
     def __init__(
         self, unit: str, node: str | None, socket: str | None, network: Network | None = None
@@ -113,7 +113,9 @@ class Queue:
         self._pool = Pool(network or BlockingNetwork(), socket, node, 0.01)
         self.unit = unit
         self.patience: Callable[[], float] = lambda: TIMEOUT_S
+        """Returns the timeout of the next call in seconds. `Tenure` limits it to its deadlines."""
         self.meanwhile: Meanwhile | None = None
+        """Runs during a slow call. `Tenure` uses it to publish renewals and feed the watchdog."""
 
     def close(self) -> None:
         run(self._pool.aclose())
@@ -121,7 +123,7 @@ class Queue:
     # ---- single calls
 
     def join(self, state: str, lease: int | None, margins: Margins) -> Place:
-        """Wait for the lock from now on, or go on with the lease that this host has had before."""
+        """Join the queue with a new lease, or resume `lease` if this host already has one."""
         is_usual = margins._replace(only_addresses=False) == Margins()
         return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
 
@@ -152,7 +154,7 @@ class Queue:
         place.rely_on(self._do(calls.keep_alive(place.lease, grace=True)).until)
 
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
-        """The one who has the lock, and then those who wait."""
+        """Return the holder of a unit's lock, followed by the hosts that wait for it."""
         unit = unit or self.unit
         parameters = {"lock": wire(f"{UNITS}{unit}"), "stale": stale}
         call = Call(f"{LEASES}.Locks", parameters, lambda reply: by_unit(reply["claims"]))
@@ -168,7 +170,7 @@ class Queue:
         return [item.key for item in self._do(calls.keys(prefix, stale=True)).items]
 
     def member_hosts(self) -> dict[str, str]:
-        """For the host name or IP address of each member, the name of the member."""
+        """Return a map from each member's host name or IP address to the member's name."""
 
         def read(reply: Parameters) -> dict[str, str]:
             urls = {each["address"]: each["name"] for each in reply["status"]["members"]}
@@ -198,18 +200,18 @@ class Queue:
         raise NoQuorum("this host is not in the queue yet")
 
     def say(self, place: Place, state: str) -> None:
-        """Tell the other hosts a new state, and since when that is so."""
+        """Publish this host's status. An unchanged status is not written, so it keeps its time."""
         if self.own(place).state != state:
             key = place_of(self.unit, place.lease)
             self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
         place.state = state
 
     def wish(self) -> Item | None:
-        """The node that an administrator has named is its value."""
+        """Return the pending move request, whose value is the node that should run the unit."""
         return self.get(f"{MOVES}{self.unit}")
 
     def forget(self, wish: Item) -> None:
-        """Delete it, unless there is a new one."""
+        """Delete a move request, unless a newer one has replaced it."""
         self.write(Delete(wish.key), only_if=[Compare(wish.key, modified=wish.modified)])
 
     def preference(self) -> Preference:
@@ -217,14 +219,15 @@ class Queue:
         return preferences.decode(item.value if item else "")
 
     def order(self) -> tuple[str, ...]:
-        """The nodes that come first for a set that has not started."""
+        """Return the nodes that take precedence for a set that has not started."""
         holder, service = self.get(f"{HOLDERS}{self.unit}"), self.get(f"{SERVICES}{self.unit}")
         return preferences.order(self.preference(), preferences.last_holder(holder, service))
 
     def better(
         self, place: Place, wish: Item | None, order: Sequence[str] = ()
     ) -> tuple[str, str] | None:
-        """The node that should run the unit instead of this one, which has the lock, and why."""
+        """Return the node that should take the unit over from this holder, and the reason.
+        Return None if the unit should stay here."""
         drained = self.drained()
         if (
             wish is None
@@ -246,8 +249,8 @@ class Queue:
     # ---- the locks of the other units in the set
 
     def claim(self, lease: int, units: Sequence[str]) -> dict[str, list[Candidate]]:
-        """Queue for all these locks, and return who is ahead for each. One transaction puts the
-        keys, so two sets are in the same order in all these queues."""
+        """Queue for the locks of all `units`, and return the entries ahead in each queue. One
+        transaction writes all keys, so two sets have the same order in all these queues."""
         for _ in range(2):
             ahead = {}
             for unit in units:
@@ -283,7 +286,7 @@ class Queue:
         self._record(Move("", self.own(place).node, reason))
 
     def drop_record(self) -> None:
-        """If no host is left that may run the unit."""
+        """Delete the records of the unit's last move and last holder if its queue is empty."""
         if not self.candidates():
             self.write(Delete(f"{SERVICES}{self.unit}"), Delete(f"{HOLDERS}{self.unit}"))
 

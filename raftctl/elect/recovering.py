@@ -2,7 +2,7 @@
 
 It offers itself while the holder is unhealthy. It forgets its failures when an administrator runs
 `raftctl units reset-failed`, which overwrites the host's entry in the queue. Both change only what
-the host says about itself, so agents of all releases still agree on who should run the set.
+the host's own status, so agents of all releases still agree on which host should run the set.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ class Recovering:
                 self._follow(queue[0])
 
     def _follow(self, holder: Candidate) -> None:
-        """While the set is moving, the offer stays as it is, so that it lasts until the start."""
+        """Offer this host while the holder is unhealthy. During a move, the offer does not change,
+        so that it lasts until the start."""
         agent, fitness = self._agent, self._agent.fitness
         if holder.status is Status.AILING or self._reports_failure(holder):
             if not fitness.is_offered:

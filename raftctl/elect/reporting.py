@@ -23,7 +23,7 @@ from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
 
 LOOK_S = 2.0
-"""How often the unit's file is read, and a write that has failed is repeated."""
+"""How often the settings file is read, and a failed write is retried."""
 _PHASES = {
     State.WAITING: agents.WAITING,
     State.CLAIMING: agents.CLAIMING,
@@ -37,7 +37,7 @@ _PHASES = {
 
 
 class Reporting:
-    """`settings` are those that the agent uses."""
+    """Builds the agent's `Report`, and writes it when it changes. `settings` are those in use."""
 
     def __init__(
         self, settings: Settings, tenure: Tenure, queue: Queue, host: Host, files: Files
@@ -50,8 +50,9 @@ class Reporting:
         self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
         self._about_file = ""
+        """Why the settings file differs from the settings in use, or an empty string."""
         self._published: tuple[int, Report] | None = None
-        """With its lease."""
+        """The lease and the report of the last successful write."""
         self._read_at = self._retry_at = 0.0
 
     def publish(

@@ -1,4 +1,4 @@
-"""`Returning`: a standby asks for the set if it is preferred, and has been fit for long enough."""
+"""`Returning`: failback. A preferred standby requests the set after being eligible long enough."""
 
 from __future__ import annotations
 
@@ -15,15 +15,17 @@ LOOK_S = 2.0
 
 
 class Returning:
-    """For one place in the queue. Call `look` regularly while it waits."""
+    """Requests failback for one place in the queue. Call `look` regularly while the host waits."""
 
     def __init__(self, queue: Queue, host: Host) -> None:
         self._queue = queue
         self._host = host
         self._fit_since = self._look_at = host.now()
+        """`_fit_since` restarts whenever the host is not eligible or is drained."""
 
     def look(self, place: Place, *, is_broken: bool) -> None:
-        """A broken host never asks, even while it offers itself to an unhealthy holder."""
+        """Request the set if failback is due. A broken host never does, even while it offers itself
+        to an unhealthy holder."""
         now = self._host.now()
         if is_broken or place.status is not Status.WAITS:
             self._fit_since = now
@@ -48,7 +50,7 @@ class Returning:
             is_rebooting=queue.get(keys.REBOOT) is not None,
         ):
             wish, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
-            # An administrator may just have moved the set, and so suspended the return.
+            # An administrator may just have moved the set, which suspends failback.
             same = Compare(preferred, value=preferences.encode(preference))
             only_if = [Compare(wish, absent=True), same]
             queue.write(Put(wish, node, lease=place.lease), only_if=only_if)

@@ -21,16 +21,16 @@ from raftctl.elect.unit_set import (
 )
 
 UNSEEN_S = 60.0
-"""How often systemd is asked although neither a file nor the list of units shows a change."""
+"""How often systemd is queried even if neither a file nor the list of units shows a change."""
 FOLLOW_S = 2.0
 """How often the agent looks for processes that have left their control group."""
 HELPER_S = 2.0
-"""A part that ends cleanly so soon after the start, while the elected service has processes of its
-own, has only done some work for it."""
+"""A part that exits cleanly within this time after the start, while the elected service has
+processes of its own, is a helper. Its exit is not a failure of the set."""
 
 
 class Runner:
-    """`units` is what systemd has last said about the `members`."""
+    """The set's units on this host. This class knows nothing about the lock or the cluster."""
 
     def __init__(self, name: str, host: Host, files: Files, *, fences: bool) -> None:
         self.fences = fences
@@ -40,35 +40,44 @@ class Runner:
         self.systemctl = Systemctl(host)
         self.members = files.members()
         self.further_locks = further_locks(self.members)
+        """The locks that the set needs in addition to the lock of its elected unit."""
         self.foreign = Foreign(name, host)
         self.units: dict[str, Unit] = {}
+        """The state of each member as systemd last reported it. Empty until `refresh`."""
         self.comparable: list[str] = []
-        """The set, for other hosts to compare with theirs."""
+        """The names of the set's units in a form that other hosts can compare with their own."""
         self.generation: int | None = None
-        """Of systemd's unit files, when the set was found."""
+        """`Files.generation` when the set was last discovered. None forces a new discovery."""
         self._guards: set[str] = set()
+        """The units that need a start guard: the members, and other users of their mounts."""
         self._follow_at = 0.0
         self._hints: dict[str, set[str]] = {}
         self._started: set[str] = set()
+        """The template instances that were running on this host at the last `is_outdated`."""
         self.invocations: list[str] = []
-        """The id of the current run of each member, as of the last `watch`."""
+        """The invocation ID of each member, as of the last `watch`."""
         self._ask_at = 0.0
         self._since: dict[str, str] = {}
-        """When each unit had started, as of the last `watch`. `refresh` must not hide a restart."""
+        """The start time of each unit that must run, as of the last `watch`. It is kept apart from
+        `units`, so that `refresh` cannot hide a restart."""
         self._was_active: set[str] = set()
+        """The units that have been seen active since the last `start`."""
         self._was_sound: set[str] = set()
+        """The units that have been seen in a state other than "failed" since the last `start`."""
         self._helpers: set[str] = set()
+        """The parts that exited cleanly right after the start: see HELPER_S."""
         self._started_at = 0.0
         self._former: list[Member] = []
+        """The addresses that no longer belong to the set, but remain members until they stop."""
         self._daemons: dict[str, str] = {}
-        """The invocations of units that have a daemon, but would stay active without it. That is
+        """The invocation IDs of units that have a daemon, but would stay active without it. That is
         how systemd runs init scripts."""
 
     # ---- what belongs to the set
 
     def is_outdated(self) -> bool:
-        """systemd was reloaded, has started an instance of a template for parts, or has stopped
-        a former member."""
+        """Return whether the set must be rediscovered, because systemd was reloaded, has started an
+        instance of a template for parts, or has stopped a former member."""
         started = {each for each in self._files.started() if "@" in each}
         new, self._started = started - self._started - self.units.keys(), started
         templates = {each for m in self.members for each in self._hints.get(m.name, ())}
@@ -78,7 +87,7 @@ class Runner:
         return has_left or self._files.generation() != self.generation
 
     def refresh(self, wait: Wait) -> Verdict:
-        """Find the members, and guard them."""
+        """Discover the members, save them, and reload systemd if their start guards must change."""
         files, is_first = self._files, not self.units
         if (generation := files.generation()) != self.generation:
             self._hints = files.hints()
@@ -101,7 +110,7 @@ class Runner:
         if is_first:
             members = [*members, *verdict.strays]
         if any(each.name.startswith(ADDRESS) for each in members):
-            address_program()  # there is no time to load it when the lease ends
+            address_program()  # there is no time to import it when the lease is about to expire
         units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
         self.members, self.further_locks = members, further_locks(members)
         guards = names.union(users)
@@ -115,7 +124,7 @@ class Runner:
         return verdict
 
     def _still_running(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
-        """An address that was taken out of the unit's file stays in the set while it runs."""
+        """Return the addresses that were removed from the unit's file but are still running."""
         known = {each.name for some in (members, *others.values()) for each in some}
         former = [m for m in self.members if m.role == "address" and m.name not in known]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
@@ -144,33 +153,33 @@ class Runner:
 
     @property
     def is_changing(self) -> bool:
-        """A unit that must run is starting or stopping, or waits for its restart."""
+        """Whether a unit that must run is starting, stopping or waiting for its restart."""
         needed = [self.units[each.name] for each in self.members if self._must_run(each)]
         return any(not unit.is_active and not unit.has_ended for unit in needed)
 
     @property
     def unstarted(self) -> list[str]:
-        """Those that have joined the running set. A reload of systemd starts nothing."""
+        """The units added to the running set, which a reload of systemd does not start."""
         needed = [each.name for each in self.members if self._must_run(each)]
         return [n for n in needed if self.units[n].has_ended and n not in self._was_active]
 
     def left(self) -> list[str]:
-        """The members that have not stopped, or have left processes behind."""
+        """Return the members that have not stopped, or have left processes behind."""
         return [each.name for each in self.members if self.is_left(each)]
 
     @property
     def is_unchanged(self) -> bool:
-        """No member has started or stopped since the last `watch`. This needs no process."""
+        """Whether no member has started or stopped since the last `watch`. It only reads files."""
         return [self._files.invocation(each.name) for each in self.members] == self.invocations
 
     def was_started(self) -> bool:
-        """This needs no process, so it can be asked often."""
+        """Return whether any member is running. This only reads files, so it is cheap to poll."""
         if any(self._host.processes(m.group) for m in self.members if m.name.endswith(".slice")):
             return True
         return any(self._files.invocation(each.name) for each in self.members)
 
     def start(self, wait: Wait) -> None:
-        """What is active is not started again: that would repeat its one-shot dependencies."""
+        """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
         self._was_active, self._was_sound, self._helpers = set(), set(), set()
         self.foreign.prepare_start(self.units)
         for each in foreign_slices(self.members):
@@ -191,7 +200,7 @@ class Runner:
         return self.units[member.name].pulls
 
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
-        """Bring `units` up to date. Returns True if a unit that must run was started or stopped."""
+        """Update `units`. Return True if a unit that must run was started or stopped."""
         if self._host.now() >= self._follow_at:
             self._follow_at = self._host.now() + FOLLOW_S
             for each in self.members:
@@ -216,7 +225,10 @@ class Runner:
         return any(seen.get(name, before[name].since) != self._since[name] for name in needed)
 
     def _watch_daemons(self, gone: Collection[str]) -> None:
-        """`gone` had no processes before systemd was asked, so no restart can be the reason."""
+        """Mark a unit as failed if it is still active although its daemon has exited.
+
+        The units in `gone` had no processes before systemd was queried, so a restart cannot be the
+        reason."""
         known, self._daemons = self._daemons, {}
         for name, unit in self.units.items():
             if unit.forks and unit.remains:
@@ -231,7 +243,8 @@ class Runner:
         return self._host.is_empty(name, self.units[name].group)
 
     def failure(self, *, was_up: bool) -> str | None:
-        """How the set has ended, if it has. A failed part comes first: it may be the cause."""
+        """Describe how the set has failed or stopped, or return None if it has not. A failed unit
+        takes precedence over one that has merely stopped, because it may be the cause."""
         ended = [each.name for each in self.members if self._has_failed(each, was_up=was_up)]
         if not ended:
             return None

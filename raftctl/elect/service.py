@@ -1,6 +1,6 @@
-"""`Service`: one turn of a host with the lock, from CLAIMING to RESTARTING (states.py).
+"""`Service`: the holder's states, from CLAIMING to RESTARTING (see states.py).
 
-Each method for a state returns its event, or raises Interrupt.
+The method of each state returns the event that ends the state, or raises Interrupt.
 """
 
 from __future__ import annotations
@@ -19,33 +19,38 @@ from raftd.workloads.services import AGENT_STOPPED, KEEPER_STOPPED, Candidate
 from raftd.workloads.status import Status
 
 RECORD_S = 5.0
-"""If the last holder cannot be recorded for so long, the set starts without that."""
+"""If the last holder cannot be recorded within this time, the set starts anyway."""
 STEADY_S = 5.0
-"""A restart is over when the set has been up so long. So a crash loop is one long restart."""
+"""A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
 
 
 class Service:
-    """The turn begins with `claim`, and ends with `record`."""
+    """One period in which this host has the lock. It begins with `claim` and ends with `record`."""
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
         self._name = agent.name
         self._host = agent.host
         self._standing = ""
-        """What the queue should say, if not the agent's own standing."""
+        """The status to publish in the queue. If it is empty, `Agent.standing` is published."""
         self._claimed: tuple[str, ...] | None = ()
-        """The further locks that this host has. None while it waits for some."""
+        """The further locks that this host has acquired. None while it waits for any of them."""
         self._look_at = 0.0
+        """When `_look` next publishes the status and checks for holds, moves and drains."""
         self._heeds_rank = True
-        """Preferences and the last holder count only until the start, and not against a wish."""
+        """Whether to yield to a preferred host or the last holder. That applies only until the
+        start, and not after a move request has been handled."""
         self._was_up = False
-        """All units have been active together, whatever the check said."""
+        """All units have been active at the same time, regardless of the health check."""
         self._unsteady_at = 0.0
-        """When a unit was last seen to start or stop, or the check had not passed."""
+        """The last time that a unit was seen starting or stopping, or the check had not passed."""
         self._up_since: float | None = None
+        """When the start completed, including the health check. None if it has not."""
         self._is_recorded = False
+        """The start has been recorded in the store: see `Queue.record_start`."""
         self._is_excused = False
-        """A link or a replicated disk was unavailable during the start, or when the set failed."""
+        """A link or a replicated disk was unavailable during the start or when the set failed, so
+        the failure does not count against this host."""
         self._awaits_turn = False
         """The set should move, but another agent of this host is moving its set."""
         self._crashes = Crashes(agent.crash_limit, agent.host)
@@ -58,6 +63,7 @@ class Service:
     # ---- CLAIMING
 
     def claim(self) -> Event:
+        """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
         self._heeds_rank = not agent.tenure.may_be_running
         self._look()
@@ -118,8 +124,10 @@ class Service:
             raise Interrupt(Event.YIELDED, standing)
 
     def _record_holder(self) -> None:
-        """This comes first, because the start may change the data. Addresses have no data, so
-        their clients need not wait for this write: `record_start` identifies their last holder."""
+        """Record this host as the last holder before the start, which may change the data.
+
+        Addresses have no data, so their clients need not wait for this write: `record_start`
+        identifies their last holder."""
         agent, give_up_at = self._agent, self._host.now() + RECORD_S
         self._heeds_rank = False
         is_needed = not agent.is_running and not agent.tenure.margins.only_addresses
@@ -173,7 +181,8 @@ class Service:
         return Event.UP
 
     def _serves(self) -> bool:
-        """Look at the units and the check. Raises Interrupt if the set has failed."""
+        """Return whether the units are steady and the health check has passed. Raises Interrupt if
+        the set has failed."""
         runner, check = self._agent.runner, self._agent.service_check
         is_new = self._agent.watch(self._tick, asks=bool(check and check.failure))
         self._crashes.poll([each.name for each in runner.members], runner.invocations)
@@ -185,7 +194,7 @@ class Service:
         self._was_up = self._was_up or runner.is_up
         if check is not None:
             if check.has_passed and (is_new or runner.is_changing):
-                check.reset()  # a restart has the grace time, too
+                check.reset()  # a restart also gets the grace period
             if check.failure:
                 failure = f"has failed (check: {check.failure})"
                 raise Interrupt(Event.HUNG, f"{self._name} {failure}", failure)
@@ -206,13 +215,13 @@ class Service:
         self._claim_locks()
 
     def close(self) -> None:
-        """The turn is interrupted."""
+        """End the journal query of the crash detector, after an interrupt."""
         self._crashes.close()
 
     # ---- after STOPPING
 
     def record(self, why: Interrupt) -> None:
-        """The set has stopped."""
+        """Update this host's fitness after the set has stopped, and record why it stopped."""
         fitness, now = self._agent.fitness, self._host.now()
         fitness.is_offered = False
         if why.event in FAILURES:
@@ -247,7 +256,9 @@ class Service:
             raise Interrupt(Event.LOST, sentence, reason)
 
     def _look(self) -> None:
-        """Raises Interrupt if this host should not run the set any more, or holds it."""
+        """Publish this host's status, and follow reloads, holds, moves and drains.
+
+        Raises Interrupt if this host must give the set up, reload, or enter maintenance mode."""
         agent, place = self._agent, self._place
         self._check_lease()
         agent.follow_reload()
@@ -258,7 +269,7 @@ class Service:
             return
         self._look_at, self._awaits_turn = self._host.now() + LOOK_S, False
         agent.say(standing)
-        if agent.state is not State.CLAIMING:  # that is usually over at once
+        if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
             self._follow_keeper()
             agent.report(self._failure)
@@ -281,13 +292,14 @@ class Service:
 
     @property
     def _failure(self) -> str:
-        """How the set is failing, although systemd keeps it active."""
+        """A description of a failure that leaves the set active in systemd, or an empty string."""
         agent = self._agent
         is_running = agent.state is State.RUNNING
         return self._crashes.failure or (agent.obstacles.failure if is_running else "")
 
     def _leave_if_failing(self) -> None:
-        """Without an eligible standby, a failing set is better than none, so it stays."""
+        """Fail over if the set is failing and a standby is eligible. Without such a standby, a
+        failing set is better than none, so it stays."""
         queue = self._agent.queue
         if not (failure := self._failure):
             return
@@ -305,7 +317,7 @@ class Service:
 
     def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
         agent, place = self._agent, self._place
-        wish = agent.queue.wish()  # first: the node waited already when this was written
+        wish = agent.queue.wish()  # read first: its node was already queued when it was written
         order = agent.queue.order() if self._heeds_rank else ()
         if (better := agent.queue.better(place, wish, order)) is not None:
             if is_paced and not self._host.turns.take(MOVE):

@@ -1,4 +1,7 @@
-"""`load`: the settings of an elected unit on this host, from /etc/raftd/units/NAME.toml."""
+"""Reads the settings of an elected unit from /etc/raftd/units/NAME.toml on this host.
+
+A running agent stores the errors of `load` in its report.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _MOST_CRASHES = 100
 
 
 class CheckSettings(NamedTuple):
-    """`kind` is command, tcp or http. `standby` is None if the file does not set it."""
+    """The [check] section. `kind` is command, tcp or http. `standby` is None if it is not set."""
 
     kind: str
     target: str
@@ -44,11 +47,13 @@ class CheckSettings(NamedTuple):
     standby: bool | None = None
     verify: bool = True
     exclusive: bool = False
-    """It passes on only one host, so it is no fault if it fails on the standbys."""
+    """The check passes on only one host, so its failure on a standby is not a fault."""
 
     def runs_on_standbys(self, units: Collection[str]) -> bool:
-        """For the set of these `units`. If it has only addresses, the server runs on all hosts. But
-        a check of a floating address itself cannot tell whether a standby works."""
+        """Return whether the check of the set with these `units` also runs on standbys.
+
+        By default it does if the set has only addresses, because the server then runs on all hosts.
+        The exception is a check of a floating address itself, which cannot test a standby."""
         if self.standby is not None:
             return self.standby
         ips = filter(None, map(ip_of, units))
@@ -64,13 +69,13 @@ class CrashLimit(NamedTuple):
 
 
 class Settings(NamedTuple):
-    """All that a unit's file sets."""
+    """The contents of a unit's settings file."""
 
     margins: Margins = Margins()
     check: CheckSettings | None = None
     crashes: CrashLimit = CrashLimit()
     pins_ttl: bool = False
-    """The file sets the default TTL of services, which then also applies to addresses."""
+    """The file explicitly sets the default TTL of services, so it also applies to addresses."""
 
     def margins_for(self, units: Collection[str]) -> Margins:
         """Return the times for the set of these units, provided that its lease can be direct."""
@@ -89,13 +94,13 @@ def are_addresses(units: Collection[str]) -> bool:
 
 
 def path_of(name: str) -> str:
-    """As everywhere, the name of a service may be written with or without its suffix."""
+    """Return the path of a unit's settings file, whose name may omit the suffix .service."""
     short, full = (f"{DIRECTORY}/{each}.toml" for each in (name.removesuffix(".service"), name))
     return full if os.path.lexists(full) and not os.path.lexists(short) else short
 
 
 def load(name: str) -> Settings:
-    """The defaults if there is no file. Raises Failure."""
+    """Read a unit's settings, or return the defaults if it has no file. Raises Failure."""
     path = path_of(name)
     try:
         status = os.stat(path)  # noqa: PTH116

@@ -7,15 +7,17 @@
      ▼           │  │ └─── EVICTING                                 │
     ENDING ◀─────┘  └────── STOPPING ◀──────────────────────────────┘
 
-Each state has one method, which works until something happens, and returns that as an event. While
-it waits for systemd, it raises the event as an `Interrupt`.
+Each state has one method, which runs until something happens and returns that as an event. Nested
+code, such as a wait for systemd, raises the event as an `Interrupt` instead.
 
-Three rules keep two hosts from running the set. Only CLEARED leads to a start, and it needs all
-locks of the set. Only STOPPING and ENDING release a lock without a hold, after nothing of the set
-is left. And in every state but HELD, the set is killed before the lease ends (tenure.py).
+Three rules prevent the set from running on two hosts:
 
-If the process is killed or REPLACED, the set keeps running and the lease lasts. The next process
-begins in NEW, and passes through the same states without starting what runs already.
+* Only CLEARED leads to a start, and it requires all locks of the set.
+* Without a hold, only STOPPING and ENDING release a lock, and only when nothing of the set is left.
+* In every state except HELD, the set is killed before the lease expires (tenure.py).
+
+If the process is killed or REPLACED, the set keeps running and the lease remains valid. The next
+process begins in NEW, and passes through the same states without restarting running units.
 """
 
 from __future__ import annotations
@@ -27,47 +29,49 @@ class State(Enum):
     """What the agent is doing."""
 
     NEW = auto()
-    """Finds the set, and what the last process has left."""
+    """Discovers the set, and recovers the state of the previous process."""
     JOINING = auto()
-    """Asks for a place in the queue, unless it has one."""
+    """Joins the queue for the lock, unless the host is already in it."""
     WAITING = auto()
-    """Is a standby."""
+    """Waits for the lock as a standby."""
     EVICTING = auto()
-    """Stops a set that runs without the lock, and keeps its place."""
+    """Stops a set that is running without the lock, and stays in the queue."""
     CLAIMING = auto()
-    """Has the lock. Waits for the set's other locks, and until this host is fit."""
+    """Has the lock. Waits for the set's other locks, and until this host is eligible."""
     STARTING = auto()
     RUNNING = auto()
     RESTARTING = auto()
     """systemd or an administrator restarts a unit of the set."""
     HELD = auto()
-    """Only reports what the administrator does with the set."""
+    """Maintenance mode. The agent reports the set's state, but does not start or stop the set."""
     STOPPING = auto()
     """Stops the set, and then leaves the queue."""
     ENDING = auto()
-    """The same for the last time. A held set keeps running."""
+    """Like STOPPING, but the agent then exits. A set in maintenance mode keeps running."""
     ENDED = auto()
     REPLACED = auto()
-    """The process executes the installed version of itself, after `systemctl reload`."""
+    """The process re-executes the installed version of the agent, after `systemctl reload`."""
 
 
 class Event(Enum):
-    """What ends a state."""
+    """The reason why a state ends."""
 
     ADMITTED = auto()
     REFUSED = auto()
     """The set or its settings are not safe."""
     JOINED = auto()
     INTRUDED = auto()
-    """The set runs here, and the lock is not sure."""
+    """The set is running here without a confirmed lock."""
     GRANTED = auto()
     CLEARED = auto()
+    """The host is eligible and has all locks, and the start guard is open."""
     UP = auto()
-    """All units run, and the check has passed."""
+    """All units are running, and the health check has passed."""
     DOWN = auto()
+    """A unit of the running set is restarting. This is not a failure yet."""
     FAILED = auto()
     HUNG = auto()
-    """The check has failed."""
+    """The health check has failed."""
     CRASHED = auto()
     """The set is in a crash loop, and another host can run it."""
     YIELDED = auto()
@@ -75,7 +79,7 @@ class Event(Enum):
     DISPLACED = auto()
     """Another host has the lock of a unit that runs here."""
     LOST = auto()
-    """The lease has ended, or may soon."""
+    """The lease has expired or was revoked, may expire soon, or must be replaced."""
     HOLD_SAVED = auto()
     HOLD_ENDED = auto()
     TERMINATED = auto()
@@ -130,13 +134,16 @@ TRANSITIONS: dict[State, dict[Event, State]] = {
 }
 
 FAILURES = {Event.FAILED, Event.HUNG, Event.CRASHED}
-"""After these, the host rests."""
+"""The events after which the host backs off before it starts the set again."""
 URGENT = {Event.HUNG, Event.DISPLACED}
-"""After these, the set is killed when its stop time is over, although the lease lasts."""
+"""The events after which the set is killed when its stop time is over, even with a valid lease."""
 
 
 class Interrupt(Exception):
-    """An event, with a sentence for the journal. `reason` is for the record of the move."""
+    """Ends the current state with an event.
+
+    `sentence` is written to the journal. `reason` is stored in the record of the move, and after a
+    failure also in the host's status."""
 
     def __init__(self, event: Event, sentence: str = "", reason: str = "") -> None:
         super().__init__(sentence)

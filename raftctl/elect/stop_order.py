@@ -1,4 +1,4 @@
-"""`deadlocked`: the units of a set that systemd will not stop before the agent has ended.
+"""Finds the units of a set that systemd will not stop until the agent has exited.
 
 systemd stops units in the reverse order of their start. Sockets, paths and mounts start before all
 ordinary services, and so before the agent. When the host shuts down, their stop jobs wait for the
@@ -16,7 +16,7 @@ from raftctl.elect.unit_set import Graph
 
 
 def deadlocked(graph: Graph, members: Collection[str]) -> list[str]:
-    """Those of the `members`, which are being stopped, whose turn it is."""
+    """Return the deadlocked `members` that the agent must stop next. All are being stopped."""
     pending = [name for name in members if graph[name].state_with_job]
 
     def is_going_down(name: str) -> bool:

@@ -18,7 +18,9 @@ class Stopper:
         self._host = host
 
     def stop(self, wait: Wait) -> list[str]:
-        """One attempt. Returns `left()`. Mounts go last, when no process of the set uses them."""
+        """Make one attempt to stop the set, and return the members that are left.
+
+        Mounts are stopped last, when no process of the set uses them."""
         runner = self._runner
         self._stop([each for each in runner.members if each.role != "mount"], wait)
         if runner.is_outdated() or any(map(self._may_change_the_set, runner.members)):
@@ -29,8 +31,10 @@ class Stopper:
         return runner.left()
 
     def _may_change_the_set(self, member: Member) -> bool:
-        """By now another unit may need a mount, or a socket may have a service for each connection.
-        Finding the set again takes many calls of systemctl, while the lease may be running out."""
+        """Return whether this member makes it necessary to rediscover the set during a stop.
+
+        By now another unit may need a mount, or a socket may have a service for each connection.
+        A discovery takes many calls of systemctl, while the lease may be about to expire."""
         runner = self._runner
         if member.name.endswith(".mount"):
             unit = runner.units[member.name]
@@ -57,7 +61,8 @@ class Stopper:
         self._kill_leftovers(members)
 
     def _unblock(self, wait: Wait) -> None:
-        """A stop job can wait for the agent only while the agent itself is being stopped."""
+        """Stop the units whose stop jobs are deadlocked with the agent's. That can happen only
+        while the agent itself is being stopped."""
         runner = self._runner
         runner.update(wait)
         graph = runner.known_graph(wait)
@@ -74,7 +79,7 @@ class Stopper:
                 self._host.kill(each.name, each.group)
 
     def prepare_stop(self) -> None:
-        """Call this before the first `stop`, while no stop command runs yet."""
+        """Decide which stop commands survive a kill. Call this before the first `stop`."""
         runner = self._runner
         active = [name for name, unit in runner.units.items() if unit.remains and unit.is_active]
         runner.foreign.prepare_stop(

@@ -1,4 +1,4 @@
-"""`Survey`: which hosts run units, and which would run them next, for commands of raftctl."""
+"""`Survey`: tells other raftctl commands which hosts run units, and which would run them next."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ T = TypeVar("T")
 
 POLL_S = 0.2
 PATIENCE_S = 20.0
-"""If a move takes longer, the node that the unit should leave is examined."""
+"""If a move takes longer than this, the health of the source node is checked."""
 
 
 class Survey:
-    """`units` has the candidates for each unit, and the first one has its lock. `moves` has the
-    nodes that an administrator wants for units. `drained` has the nodes that should run none."""
+    """The state of all elected units at one time.
+
+    `units` has the candidates for each unit, starting with the holder. `moves` has the requested
+    target node of each pending move. `drained` has the names of the drained nodes."""
 
     def __init__(self, session: Session) -> None:
-        """Raises Failure."""
+        """Read the state from the cluster. Raises Failure."""
         self.moves = below(session, MOVES)
         self.drained = set(below(session, DRAINED))
         self._preferences = below(session, PREFERENCES)
@@ -46,7 +48,7 @@ class Survey:
         return next(iter(self.units.get(unit, ())), None)
 
     def next(self, unit: str) -> Candidate | None:
-        """Who gets the unit when the one that has it now stops it."""
+        """Return the candidate that would take the unit over from its current holder."""
         able = [each for each in self.units[unit][1:] if not each.cannot_start]
         return services.choose(
             able, self.moves.get(unit), self.drained, self.preference(unit).nodes
@@ -59,7 +61,7 @@ class Survey:
         return any(each.status.is_held for each in self.units.get(unit, ())[:1])
 
     def stays(self, unit: str) -> bool:
-        """True if the host that has the unit keeps it."""
+        """Return whether the current holder will keep the unit."""
         if self.is_held(unit) or self.units[unit][0].status in {Status.STUCK, Status.PART}:
             return True
         return services.better(self.units[unit], self.moves.get(unit), self.drained) is None
@@ -126,8 +128,8 @@ def _ip_in(word: str) -> str:
 
 
 def why_needed(session: Session, node: str) -> str | None:
-    """Why the host of `node` should not reboot: one of its units is held, or has no working
-    standby. Raises Failure."""
+    """Return why the host of `node` should not reboot, or None. The reason is that one of its units
+    is in maintenance mode or has no eligible standby. Raises Failure."""
     found = Survey(session)
     for unit, (holder, *_) in sorted(found.units.items()):
         if holder.node != node:
@@ -148,9 +150,10 @@ def do(session: Session, call: Call[T]) -> T:
 def until(
     session: Session, look: Callable[[Survey], T | None], node: str, leaving: Collection[str]
 ) -> T:
-    """Make a new survey again and again, until `look` returns something for it.
+    """Repeat the survey until `look` returns a result other than None, and return that result.
 
-    The units in `leaving` are to leave `node`. Raises Failure if its agents cannot learn that."""
+    The units in `leaving` should move off `node`. Raises Failure if that node is too unhealthy to
+    pass the request on to its agents."""
     doubt_at = time.monotonic() + PATIENCE_S
     while (found := look(now := Survey(session))) is None:
         if time.monotonic() >= doubt_at:
@@ -163,7 +166,8 @@ def until(
 
 
 def _check_node(session: Session, node: str, unit: str) -> None:
-    """A node that applies no entries keeps its agent's lease alive, but tells it nothing new."""
+    """Raise Failure if the node reports a problem. A node that applies no entries keeps its agent's
+    lease alive, but the agent sees no new requests."""
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
     for member in status["members"]:
         if member["name"] == node and member["reachable"] and member.get("problem"):

@@ -1,7 +1,7 @@
-"""`Systemctl`: how the agent talks to systemd.
+"""`Systemctl`: the agent's interface to systemd.
 
-systemd may take any time to answer. So each method takes a function `wait`, calls that again and
-again meanwhile, and lets its exceptions pass.
+systemd may take arbitrarily long to respond. Each method therefore takes a function `wait`, calls
+it repeatedly in the meantime, and propagates its exceptions.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from raftctl.elect.unit import Unit, read, show
 Wait = Callable[[], None]
 
 CHANGING_S = 0.5
-"""How often systemd is asked while a unit starts or stops, or if it does not answer."""
+"""How often systemd is queried while a unit starts or stops, or while systemd does not respond."""
 
 
 class Systemctl:
-    """Each call is a new process."""
+    """Runs a new systemctl process for each call."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
 
     def ask(self, names: Sequence[str], wait: Wait) -> list[Unit]:
-        """Repeat the question until there is an answer."""
+        """Return the properties of these units, retrying until systemd responds."""
         while True:
             found = read(self.do(wait, *show(*names)))
             if len(found) == len(names) and found[-1].state:
@@ -34,7 +34,7 @@ class Systemctl:
                 wait()
 
     def do(self, wait: Wait, *words: str) -> str:
-        """Run a systemctl, and return its output."""
+        """Run systemctl with these arguments, and return its output."""
         command = self._host.begin(*words)
         try:
             while not command.has_ended():

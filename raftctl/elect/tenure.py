@@ -31,11 +31,11 @@ class Loss(NamedTuple):
 
     reason: str
     was_broken: bool
-    """The lease still had time left, so somebody has revoked it."""
+    """The lease still had time left, so it was revoked and did not expire."""
 
 
 class Tenure:
-    """`margins` are the times of the current lease, which keeps them when it is resumed.
+    """Keeps the lease, the start guard and the fence consistent with each other.
 
     Only `_apply` changes `position`. The other attributes are the data of its states."""
 
@@ -45,13 +45,15 @@ class Tenure:
         self._host = host
         self._files = files
         self._saved = memory = files.recall() or Memory(0, None, settings.margins)
+        """What was last saved in /run, so that an unchanged deadline is not written again."""
         self.position = _recovered(memory, files)
         self.lease, self.margins = memory.lease, memory.margins
-        """The lease is 0 in NO_LEASE."""
+        """The lease is 0 in NO_LEASE. A resumed lease keeps its margins, even if the settings have
+        changed."""
         self.place: Place | None = None
-        """Set in QUEUED and LOCKED."""
+        """The place in the queue. It is set exactly in QUEUED and LOCKED."""
         self.until = math.inf if memory.until is None else memory.until
-        """Infinite in STOPPED."""
+        """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
         self.hold = files.hold()
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
         self.token = 0
@@ -70,7 +72,7 @@ class Tenure:
 
     @property
     def may_be_running(self) -> bool:
-        """The set can have processes here. That does not mean that it is permitted to."""
+        """Whether the set can have processes here. That does not mean that it is allowed to."""
         return self.position.run is not Run.STOPPED
 
     @property
@@ -86,7 +88,8 @@ class Tenure:
     # ---- the lease
 
     def follow_set(self, units: Collection[str]) -> None:
-        """A set that gains a service keeps its lease, but gets the earlier stop of a service."""
+        """Adapt the margins to the set's units. A set of addresses that gains a service keeps its
+        lease, but must begin to stop earlier."""
         self.choice.follow_set(units)
         self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
         if self.place is not None:
@@ -288,7 +291,8 @@ class Tenure:
 
     @property
     def is_fresh(self) -> bool:
-        """At least half of the time between a renewal and the stop is left, or nothing can stop."""
+        """Whether at least half of the time between a renewal and the stop is left, or no deadline
+        applies."""
         return self._left(self.margins.term_s) >= (self.margins.ttl_s - self.margins.term_s) / 2
 
     def pause(self) -> None:
@@ -307,7 +311,7 @@ class Tenure:
         return is_interrupted
 
     def within(self, seconds: float) -> float:
-        """So long, or less if the agent must act before."""
+        """Return `seconds`, or less if a deadline or systemd's watchdog needs attention sooner."""
         return min(self._before_deadline(seconds), self._watchdog_s / 3)
 
     def _before_deadline(self, seconds: float) -> float:
@@ -324,7 +328,9 @@ class Tenure:
 
     @property
     def _watchdog_s(self) -> float:
-        """If the agent freezes, the next one must still have time to kill the set. Addresses remove
+        """The timeout of systemd's watchdog for the agent.
+
+        If the agent freezes, the next one must still have time to kill the set. Addresses remove
         themselves at the deadline, so their agent is replaced only after that has happened. With a
         lease that is not direct, their processes may be those of an earlier release."""
         margins, place = self.margins, self.place
@@ -338,7 +344,8 @@ class Tenure:
         return math.inf if self.hold else self.until - margin_s - self._host.now()
 
     def _patience(self) -> float:
-        """`attend` feeds the watchdog during all calls, except the one that opens the session."""
+        """Return the timeout of the next call to the node. `attend` feeds the watchdog during all
+        calls, except the one that opens the session."""
         self.feed()
         least = self.margins.tick_s / 2
         limit = self.within if self.place is None else self._before_deadline

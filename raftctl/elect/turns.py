@@ -13,7 +13,7 @@ import os
 RELOAD = "reload"
 """From before the agent executes itself again until its successor has found the set."""
 MOVE = "move"
-"""From the decision to leave a healthy set to another host until it runs there."""
+"""From the decision to move a healthy set to another host until the set runs there."""
 MOVE_S = 2.0
 """The longest MOVE turn, so that a set that stops or starts slowly does not delay the others."""
 _INHERITED = "RAFTD_ELECT_TURN"

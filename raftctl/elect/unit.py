@@ -1,4 +1,4 @@
-"""`Unit`: what systemd knows about a unit. `show` asks for it, and `read` reads the answer."""
+"""`Unit`: a unit's systemd properties. `show` builds the query, and `read` parses the output."""
 
 from __future__ import annotations
 
@@ -25,24 +25,31 @@ _NAMES = (
 
 
 class Unit(NamedTuple):
-    """`id` is its real name, `path` its unit file, and `group` its control group. Its start also
-    starts the units in `pulls`. It `was_skipped` if a condition of its last start was not met.
-    One that `remains` stays active without processes; one that `forks` should start a daemon.
-    It cannot start without the units that it `requires`, and stops after those in `before`."""
+    """The properties of a unit, as `systemctl show` reports them."""
 
     state: str = ""
+    """ActiveState, but always "activating" while the unit has a job. Empty if it is unknown."""
     result: str = ""
     since: str = ""
+    """When the unit last became active, as systemd formats it."""
     id: str = ""
+    """The unit's real name, which differs from the requested name for an alias."""
     load: str = ""
     is_enabled: bool = False
     path: str = ""
+    """The unit file."""
     group: str = ""
+    """The control group."""
     ends_by_itself: bool = False
+    """Type=oneshot without RemainAfterExit=."""
     remains: bool = False
+    """The unit stays active without processes."""
     forks: bool = False
+    """The unit is expected to start a daemon."""
     was_skipped: bool = False
+    """A condition of its last start was not met."""
     pulls: tuple[str, ...] = ()
+    """The units that start when this one starts."""
     pulled_by: tuple[str, ...] = ()
     binds_to: tuple[str, ...] = ()
     part_of: tuple[str, ...] = ()
@@ -50,11 +57,13 @@ class Unit(NamedTuple):
     triggers: tuple[str, ...] = ()
     triggered_by: tuple[str, ...] = ()
     requires: tuple[str, ...] = ()
+    """The units without which this one cannot start."""
     before: tuple[str, ...] = ()
+    """The units that start after this one, and therefore stop before it."""
     pids: tuple[int, ...] = ()
-    """Its main process, and the command that systemd runs for it, if there are such."""
+    """The main process and the control process, if they exist."""
     state_with_job: str = ""
-    """Its true state while it has a job. `state` is "activating" then."""
+    """The real ActiveState while the unit has a job, and otherwise empty."""
 
     @property
     def is_active(self) -> bool:
@@ -62,7 +71,7 @@ class Unit(NamedTuple):
 
     @property
     def has_ended(self) -> bool:
-        """False if systemd is about to start it again."""
+        """Whether the unit is inactive or failed, and systemd is not about to restart it."""
         return self.state in {"inactive", "failed"}
 
     def how_ended(self, *, was_active: bool) -> str:
@@ -72,14 +81,14 @@ class Unit(NamedTuple):
 
 
 def elected_name(name: str) -> str:
-    """The full name of a service or target that can be elected. Raises Failure."""
+    """Return the full name of a service or target that can be elected. Raises Failure."""
     if not name or name[0] == "-" or not all(c.isalnum() or c in ":-_.@\\" for c in name):
         raise Failure(f"{name!r} is not the name of a unit", ExitCode.USAGE)
     return name if name.endswith(".target") else full_name(name)
 
 
 def full_name(name: str) -> str:
-    """The name of a service with its suffix, which people may leave out. Raises Failure."""
+    """Return a service's name with the suffix .service, which users may omit. Raises Failure."""
     bare = name.removesuffix(".service")
     if bare.endswith("@"):
         sentence = f"{bare}.service is a template: say which service you mean, as in {bare}NAME"
@@ -91,7 +100,7 @@ def full_name(name: str) -> str:
 
 
 def check_loaded(name: str, load: str) -> None:
-    """Raises Failure if systemd cannot start the service `name`. `load` is its LoadState."""
+    """Raise Failure if systemd cannot start the service `name`. `load` is its LoadState."""
     if load == "not-found":
         sentence = f"there is no {name} on this host: `systemctl list-unit-files` lists all units"
         raise Failure(sentence, ExitCode.NOT_FOUND)
@@ -104,13 +113,13 @@ service_for = agent_of
 
 
 def elected_by(agent: str) -> str:
-    """The unit that the service `agent` runs."""
+    """Return the elected unit that the service `agent` manages."""
     name = agent.removeprefix(AGENT).removesuffix(".service")
     return name if name.endswith((".target", ".service")) else f"{name}.service"
 
 
 def unescaped(name: str) -> str:
-    """The path that the name of a mount or an instance stands for, without a first slash."""
+    """Return the path that a mount's or an instance's name encodes, without a leading slash."""
     escaped = name.rpartition(".")[0].replace("-", "/").encode()
     return (
         escaped.decode("unicode_escape", "replace")
@@ -128,17 +137,17 @@ def address_of(unit: str) -> str:
 
 
 def ip_of(unit: str) -> str:
-    """Of a floating address. Empty for other units."""
+    """Return the IP address of a floating address unit, or an empty string for any other unit."""
     return address_of(unit).partition("-")[0]
 
 
 def show(*names: str) -> tuple[str, ...]:
-    """The words for systemctl."""
+    """Return the systemctl arguments that query these units."""
     return ("show", f"--property={','.join(_NAMES)}", "--", *names)
 
 
 def read(text: str) -> list[Unit]:
-    """One for each name. If systemd has not answered, nothing is known about the unit."""
+    """Parse the output of `show`. Empty output yields one `Unit` whose properties are unknown."""
     return [_unit(block) for block in text.strip().split("\n\n")]
 
 
@@ -180,8 +189,10 @@ def _unit(block: str) -> Unit:
 
 
 def _group(slice_name: str, name: str) -> str:
-    """systemd names no control group for a stopped unit, even if processes are left in it. The
-    slice a-b.slice lies in a.slice: systemd.slice(5)."""
+    """Derive a unit's control group from its slice.
+
+    systemd reports no control group for a stopped unit, even if processes are left in it. The slice
+    a-b.slice lies in a.slice: systemd.slice(5)."""
     if not slice_name:
         return ""
     words = [word for word in slice_name.removesuffix(".slice").split("-") if word]

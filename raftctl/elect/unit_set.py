@@ -1,11 +1,11 @@
-"""What belongs to an elected unit: `discover` returns its set, as a list of `Member`s.
+"""Discovers the set of an elected unit. Each further `Member` of the set has one of these roles:
 
     part       stops with a member (PartOf=), or a member starts it and it is bound to one.
                A part can be a slice, with processes that others have started: see `foreign`
     address    a floating address that a member starts, directly or through other services
     trigger    a socket, timer or path that starts a member
     triggered  a service that a trigger in the set starts
-    mount      a member needs it, and nothing else does that runs, starts at boot or is elected.
+    mount      a mount that a member needs, and no other running, enabled or elected unit needs.
                The mount of a replicated disk always belongs to the set, with its raftd-disk@
 
 Other dependencies are not in the set. They may run on every host.
@@ -19,9 +19,9 @@ from typing import NamedTuple
 from raftctl.elect.unit import ADDRESS, AGENT, DISK, TRIGGERS, Unit, address_of
 
 ALIAS = "Alias="
-"""Among the hints, this and a name is the key for the units that have that alias."""
+"""The hint with this prefix and a name lists the units that have that name as an alias."""
 NEEDS_A_PATH = "RequiresMountsFor="
-"""And this is the key for the units that may need a mount."""
+"""The hint with this key lists the units that may need a mount."""
 _BOOT = {
     f"{name}.target"
     for name in (
@@ -34,12 +34,12 @@ _NEVER = (AGENT, "raftd@", "raftd.target", "-.mount", "-.slice", "system.slice",
 _KERNEL_MOUNTS = ("proc-", "sys-", "dev-")
 _MOUNTS = (".mount", ".automount")
 _ANY = "raftd-any"
-"""systemd shows no template, but any instance of it."""
+"""A placeholder instance name. systemd cannot show a template, but can show any instance of it."""
 
 
 class Member(NamedTuple):
-    """`role` is "elected" or one of the words above. `starts`: it starts with the set. `group` is
-    its control group, if it can have processes."""
+    """A unit of a set. `role` is "elected" or one of the roles above. `starts` is true if the unit
+    starts with the set. `group` is its control group, if it can have processes."""
 
     name: str
     role: str
@@ -48,8 +48,10 @@ class Member(NamedTuple):
 
 
 class Graph:
-    """The dependencies between units. `ask` has systemd show some; each is asked for only once.
-    `hints` has, for a unit, others whose files name it: systemd knows only those it has loaded."""
+    """The dependencies between units, loaded on demand.
+
+    `ask` queries systemd, only once for each unit. `hints` maps a unit to other units whose files
+    mention it, because systemd knows the dependencies only of the units that it has loaded."""
 
     def __init__(
         self, ask: Callable[[Sequence[str]], list[Unit]], hints: Mapping[str, Collection[str]]
@@ -67,13 +69,13 @@ class Graph:
         return self.units[name]
 
     def real_name(self, name: str) -> str:
-        """systemd forgets an Alias= when its unit is disabled, as elected units are."""
+        """Resolve an alias. systemd forgets the Alias= of disabled units, such as elected ones."""
         unit = self[name]
         is_unknown = unit.load == "not-found" and unit.has_ended
         return min(self.hints.get(f"{ALIAS}{name}", ()), default=name) if is_unknown else unit.id
 
     def starts_at_boot(self, name: str, without: Collection[str] = ()) -> bool:
-        """Whether the host starts it, other than through the units in `without`."""
+        """Return whether the unit starts at boot, other than through the units in `without`."""
         seen, found = {name, *without}, {name}
         while found and not found & _BOOT:
             self.load(found)
@@ -83,7 +85,8 @@ class Graph:
         return bool(found)
 
     def pulled(self, names: Iterable[str], through: Collection[str]) -> set[str]:
-        """`names`, and what they start: directly, through services, or through `through`."""
+        """Return `names` and the units that they start directly, through services, or through the
+        units in `through`."""
         seen = set(names)
         found = set(seen)
         while found:
@@ -97,8 +100,10 @@ class Graph:
 def discover(
     graph: Graph, root: str, others: Collection[str] = (), *, fences: bool = False
 ) -> list[Member]:
-    """The elected unit comes first. `others` are the units in this host's other sets. A set that
-    `fences` keeps its mounts even while another unit uses them, and stops that unit with them."""
+    """Return the members of the set, starting with the elected unit `root`.
+
+    `others` are the units in this host's other sets. A set that `fences` keeps its mounts even
+    while another unit uses them, and stops that unit with them."""
     roles = {root: "elected"}
     while found := _neighbours(graph, roles, others):
         roles |= found
@@ -111,8 +116,8 @@ def discover(
 
 
 def side_triggers(graph: Graph, members: Collection[str]) -> list[str]:
-    """The enabled triggers that start nothing which the elected unit, the first member, starts.
-    The timer of a backup that is part of a database is one."""
+    """Return the enabled triggers that start nothing that the elected unit (the first member)
+    starts. An example is the timer of a backup that is part of a database's set."""
     core = graph.pulled([next(iter(members))], members).intersection(members)
     enabled = [name for name in members if name.endswith(TRIGGERS) and _is_enabled(graph[name])]
     return [name for name in enabled if core.isdisjoint(graph[name].triggers)]
@@ -123,14 +128,14 @@ def _is_enabled(unit: Unit) -> bool:
 
 
 def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str]) -> dict[str, str]:
-    """The units that belong to the set because of those in `roles`."""
+    """Return the units that join the set because of the members in `roles`, with their roles."""
     pulled = graph.pulled(roles, ())
     near = {each for each in pulled if each.endswith((".service", *TRIGGERS))}
     for name in roles:
         unit = graph[name]
         near.update(unit.parts, unit.triggers, unit.triggered_by, graph.hints.get(name, ()))
-    graph.load(each for each in near if "@." not in each)  # a template is no unit
-    # systemd forgets an idle trigger between two questions, and its service's TriggeredBy= with it.
+    graph.load(each for each in near if "@." not in each)  # a template cannot be queried
+    # systemd forgets an idle trigger between two queries, and its service's TriggeredBy= with it.
     triggered = {each for name in roles for each in graph[name].triggers}
     found = {}
     for name in sorted(graph.units.keys() - roles.keys()):
@@ -156,7 +161,7 @@ def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | Non
         return "trigger"
     if is_pulled and any_member(unit.part_of + unit.binds_to):
         return "part"
-    # One that the set does not start, and that is also part of something else, serves both.
+    # A unit that the set does not start stays outside if it is also part of something else.
     if unit.part_of and all(each in members for each in unit.part_of):
         return "part"
     return "triggered" if any_member(unit.triggered_by) else None
@@ -172,7 +177,8 @@ def _is_replicated(unit: Unit) -> bool:
 
 
 def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
-    """Those that the members need, and that the host does not mount at boot."""
+    """Return the mounts that the members need. Those that the host mounts at boot are omitted,
+    unless they are on a replicated disk."""
     mounts: set[str] = set()
     found = set(members)
     while found:  # a mount needs the one above it
@@ -209,9 +215,12 @@ def _mounts(
 
 
 def mount_users(graph: Graph, members: Sequence[Member]) -> dict[str, str]:
-    """The units and templates outside the set that require one of its mounts. For systemd, a mount
-    that the guard has skipped is good enough, so they would run on the empty directory. Each gets a
-    guard: "Assert" lets its start fail. "Condition" skips it, if a member would fail with it."""
+    """Return the units and templates outside the set that require one of its mounts, each with the
+    kind of guard that it needs.
+
+    For systemd, a mount that the guard has skipped satisfies the requirement, so these units would
+    run on the empty directory. "Assert" makes the unit's start fail. "Condition" skips the unit,
+    and is used if its failure would also make a member fail."""
     mounts = {each.name for each in members if each.role == "mount"}
     if not mounts:
         return {}
@@ -241,7 +250,8 @@ def inside(outer: Member, members: Iterable[Member]) -> list[Member]:
 
 
 def comparable(graph: Graph, members: Sequence[Member]) -> list[str]:
-    """What starts with the set, in names that are the same on all hosts with the same set-up."""
+    """Return the units that start with the set, under names that are equal on all hosts with the
+    same configuration."""
     names = [each.name for each in members if each.starts and each.role != "mount"]
     return sorted({_short_name(name) for name in names} | needed_mounts(graph, names))
 
@@ -272,7 +282,7 @@ def _short_name(name: str) -> str:
 
 
 def further_locks(members: Sequence[Member]) -> tuple[str, ...]:
-    """The locks that a set needs besides that of its elected unit."""
+    """Return the locks that a set needs in addition to the lock of its elected unit."""
     services = [each.name for each in members if each.name.endswith(".service")]
     roots = {each.name for each in members if each.role == "elected"}
     return tuple(sorted({lock for name in services for lock in lock_names(name)} - roots))

@@ -1,8 +1,8 @@
-"""`Report`: what an agent says about its set, in a key with its lease: see `keys.report_of`.
+"""`Report`: what an agent publishes about its set, in a key with its lease (`keys.report_of`).
 
-An agent writes it whenever a field changes. It holds no time of the phase, because the history has
-that by one clock. Agents of raftd 0.2 write and read none. So nothing is concluded from a missing
-report, and `choose` never uses one.
+An agent writes its report whenever a field changes. The report has no start time for the phase,
+because the key's history provides that from a single clock. Agents of raftd 0.2 neither write nor
+read reports. Nothing is therefore concluded from a missing report, and `choose` never uses one.
 """
 
 from __future__ import annotations
@@ -16,48 +16,50 @@ from raftd.workloads.services import fields
 # The phases.
 WAITING = "waiting"
 CLAIMING = "claiming"
-"""It has the lock, but does not start the set yet."""
+"""The agent has the lock, but is not starting the set yet."""
 STARTING = "starting"
 RUNNING = "running"
 RESTARTING = "restarting"
-"""The set was up, and now a unit of it is not."""
+"""The set was up, and now one of its units is not."""
 STOPPING = "stopping"
 HOLDING = "held"
 _BUSY = {CLAIMING, STARTING, RESTARTING, STOPPING}
 
-# The states of the fence, if the unit's file asks for one.
+# The states of the fence, if the unit's settings ask for fencing.
 FENCE_ON = "on"
 FENCE_MISSING = "missing"
-"""No keeper works on this host, so it does not start the set."""
+"""No watchdog daemon is working on this host, so the host does not start the set."""
 UNFENCED = "unfenced"
-"""The set ran before it could be fenced, and goes on."""
+"""The set was started before it could be fenced, and keeps running."""
 
 _HANDOVER_MS = 5_000
 """A start that follows a stop within this time belongs to the same move."""
 
 
 class Report(NamedTuple):
-    """Its value is a JSON object with these fields."""
+    """An agent's report, which is stored as a JSON object with these fields."""
 
     phase: str = ""
     units: tuple[str, ...] = ()
     """The sorted names of the units that start with the set. Empty if they are not known."""
     obstacles: tuple[str, ...] = ()
-    """Why it certainly cannot start, or not again. A standby has the first one in the queue, after
-    CANNOT_START."""
+    """The reasons why the set cannot start, or could not start again. A standby also publishes the
+    first reason in the queue, after CANNOT_START."""
     settings: str = ""
-    """Why the unit's file is not what the agent uses, or the set is not what runs."""
+    """A warning about the configuration: for example, the settings file has changed since the agent
+    read it, or the set has gained units that are not running."""
     conflicts: tuple[tuple[str, str], ...] = ()
-    """Addresses of the set that another device has too, each with that device's MAC address."""
+    """The set's addresses that another device also uses, each with that device's MAC address."""
     fence: str = ""
+    """One of the states of the fence above, or empty if the set does not use fencing."""
     reset_ms: int = 0
-    """When the watchdog was left to reset this host, before this boot, by the host's clock."""
+    """When fencing let the watchdog reset this host before this boot, by the host's clock, or 0."""
     boot: str = ""
-    """The boot id of its host, without dashes. The lease of an agent outlasts a power cut."""
+    """The host's boot ID, without dashes. An agent's lease can outlast a power failure."""
     exclusive: bool = False
-    """Its check is meant to pass on only one host, so a failure on a standby is no fault."""
+    """The health check is meant to pass on only one host, so a failure on a standby is expected."""
     failure: str = ""
-    """Why the holder would leave the set to an eligible standby, for example after a crash loop."""
+    """Why the holder would fail over to an eligible standby, for example after a crash loop."""
     unprotected: tuple[str, ...] = ()
     """Why a container or another foreign workload of the set could outlive the lock."""
     kills_slices: bool = False
@@ -67,7 +69,7 @@ class Report(NamedTuple):
 
     @property
     def is_busy(self) -> bool:
-        """The agent has the lock, but the set does not serve."""
+        """Whether the agent has the lock, but the set is starting, restarting or stopping."""
         return self.phase in _BUSY
 
 
@@ -84,7 +86,7 @@ def encode(report: Report) -> str:
 
 
 def decode(value: str | bytes) -> Report:
-    """What is missing or makes no sense is not known."""
+    """Parse a report. Missing and invalid fields get their defaults, which mean unknown."""
     found = Report(**fields(Report()._asdict(), value))
     listed: Iterable[object] = found.conflicts
     pairs = [each for each in listed if isinstance(each, list) and len(each) == 2]
@@ -98,9 +100,10 @@ def decode(value: str | bytes) -> Report:
 
 
 def busy_since(changes: Iterable[Change]) -> int | None:
-    """Since when the set has been stopping or starting, on one host after the other.
+    """Return the time since which the set has been stopping or starting, possibly on several hosts
+    in succession. Return None if the changes show no such period.
 
-    `changes` are those of all reports about one unit, the newest first."""
+    `changes` are the changes of all reports about one unit, newest first."""
     since_ms = None
     ends: dict[str, int] = {}
     for key, time_ms, report in changes:
@@ -115,8 +118,8 @@ def busy_since(changes: Iterable[Change]) -> int | None:
 
 
 def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
-    """The last report that the set runs or is held, and what has followed it in that key.
-    `changes` are as for `busy_since`."""
+    """Return the last report in which the set was running or held, and the next change of its key.
+    Return None if either is missing. `changes` are as for `busy_since`."""
     following: dict[str, Change] = {}
     for each in changes:
         if each.report.phase in {RUNNING, HOLDING}:
@@ -126,7 +129,7 @@ def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
 
 
 def differences(holder: Report, standby: Report) -> list[str]:
-    """What would be different if the set ran on the standby."""
+    """Describe how the standby's set and fencing differ from the holder's."""
     found = []
     if holder.units and standby.units:
         if missing := sorted(set(holder.units) - set(standby.units)):

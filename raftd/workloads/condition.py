@@ -1,4 +1,4 @@
-"""`judge` returns the `Condition` of a `Service`: whether there is evidence that its set serves."""
+"""Derives the `Condition` of an elected service, which tells whether its set is available."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 SLOW_MS = 20_000
-"""A set should not need longer to stop, to start, or to do both in a move."""
+"""A stop, a start, or both together in a move, should not take longer than this."""
 DOWN_MS = 90_000
 """systemd's default limit for a start or a stop."""
 
@@ -20,34 +20,37 @@ DOWN_MS = 90_000
 class Condition(enum.Enum):
     RUNS = enum.auto()
     AILING = enum.auto()
+    """The set is running, but its health check fails."""
     CHANGING = enum.auto()
-    """It starts or stops, and has not needed long yet."""
+    """The set has been starting or stopping for at most SLOW_MS."""
     SLOW = enum.auto()
-    """It has needed long, or it starts after an outage."""
+    """The set has been starting or stopping for longer, or is starting after an outage."""
     OVERDUE = enum.auto()
-    """It has been starting or stopping for too long, or starts after it has failed everywhere."""
+    """The set has been starting or stopping for more than DOWN_MS, or is starting after it has
+    failed on all standbys."""
     FAILED = enum.auto()
     HELD = enum.auto()
     HOST_GONE = enum.auto()
-    """Nobody hears from the host that has the lock."""
+    """The host that has the lock is unreachable."""
     LEFT_OVER = enum.auto()
-    """The lock is that of an agent from before a reboot, until its lease runs out."""
+    """The lock belongs to an earlier agent, as after a reboot, until its lease expires."""
     PART = enum.auto()
-    """Another set has the lock, and the condition of that one counts."""
+    """Another set has the lock, so the condition of that set applies."""
     ABANDONED = enum.auto()
+    """No agent is in the queue."""
 
 
 class Service(NamedTuple):
-    """What the store has about an elected unit."""
+    """The records in the store about one elected unit."""
 
     candidates: Sequence[Candidate]
-    """After services.merge_hold. The first has the lock. There are none if no agent is left."""
+    """The queue after services.merge_hold, starting with the holder. Empty if no agent is left."""
     reports: Mapping[int, Report]
-    """By the lease of the agent."""
+    """The report of each agent, by its lease."""
     changes: Sequence[Change] = ()
     """The latest changes of its reports, newest first. Not needed while `says_it_runs`."""
     failover_ms: int = 0
-    """When it last moved, unless an administrator has caused that."""
+    """The time of the last move, or 0 if that move was planned."""
     boot: str = ""
     """The boot id of the holder's host, if its node has written one after the holder's report."""
     former: Sequence[str] = ()
@@ -58,7 +61,7 @@ class Service(NamedTuple):
 
     @property
     def says_it_runs(self) -> bool:
-        """An agent of raftd 0.2 has only the queue to say that."""
+        """Whether the holder reports a running set. An agent of raftd 0.2 uses only the queue."""
         if not self.candidates:
             return False
         holder = self.candidates[0]
@@ -66,7 +69,7 @@ class Service(NamedTuple):
 
     @property
     def is_left_over(self) -> bool:
-        """The holder's host has rebooted, or has a newer agent in the queue."""
+        """Whether the holder's host has rebooted, or has a newer agent in the queue."""
         holder = self.candidates[0]
         earlier = self.report(holder).boot
         has_rebooted = bool(earlier and self.boot) and earlier != self.boot
@@ -85,7 +88,8 @@ class Service(NamedTuple):
         return standby.has_failed and not is_expected
 
     def follows_outage(self, now_ms: int) -> bool:
-        """There is no evidence that the set has served until a moment ago."""
+        """Return whether the current start follows an outage, because nothing shows that the set
+        was available until a moment ago."""
         found, holder = agents.last_run(self.changes), self.report(self.candidates[0])
         if found is None or not holder.phase:
             return False
@@ -97,7 +101,7 @@ class Service(NamedTuple):
         return has_vanished or now_ms - end.time_ms > SLOW_MS
 
     def changing_ms(self, now_ms: int) -> int:
-        """For how long it has been stopping or starting. `now_ms` is from clocks.agreed_ms."""
+        """Return how long the set has been stopping or starting, given clocks.agreed_ms."""
         holder = self.candidates[0]
         report, since_ms = self.report(holder), holder.since_ms
         if report.is_busy:
@@ -113,7 +117,9 @@ class Service(NamedTuple):
 def judge(
     service: Service, now_ms: int, *, down: Collection[str] = (), gone: Collection[str] = ()
 ) -> Condition:
-    """Nobody hears from the nodes in `down`. For those in `gone`, that has lasted longer than a
+    """Return the condition of a service.
+
+    The nodes in `down` are unreachable. Those in `gone` have been unreachable for longer than a
     restart of raftd takes. `now_ms` is from clocks.agreed_ms."""
     if not service.candidates:
         return Condition.ABANDONED
@@ -140,7 +146,7 @@ def _without_a_hold(service: Service, now_ms: int) -> Condition:
 
 def _while_changing(service: Service, now_ms: int) -> Condition:
     changing_ms, standbys = service.changing_ms(now_ms), service.standbys
-    # If it fails everywhere, each new attempt must not end the finding for a moment.
+    # If the set fails on all hosts, a new attempt must not briefly clear the finding.
     fails_elsewhere = bool(standbys) and all(map(service.is_faulty, standbys))
     if changing_ms > DOWN_MS or (fails_elsewhere and service.candidates[0].status is Status.WAITS):
         return Condition.OVERDUE

@@ -1,4 +1,4 @@
-"""What the store holds about a replicated disk, and what follows from it for each copy.
+"""The records of a replicated disk in the store, and the state of each copy that they imply.
 
 `Record` is the value of DISKS + name, and has no lease. `Report` is the value of REPLICAS + name +
 "/" + node, and has the lease of that host's replica daemon. Both are JSON objects. Reports serve
@@ -37,6 +37,7 @@ class Record(NamedTuple):
     cluster: str = ""
     """The id of the cluster in which `current` is valid. A restore creates a new cluster."""
     current: tuple[str, ...] = ()
+    """The hosts whose copies have every acknowledged write: see disk_rules."""
     since_ms: int = 0
     """When `current` last changed, by the clock of the host that changed it."""
 
@@ -103,7 +104,7 @@ class Disk(NamedTuple):
         return next((state for state, applies in cases if applies), STALE)
 
     def describe(self, host: str) -> str:
-        """Return the rest of a sentence that begins with "the copy"."""
+        """Return the rest of a sentence that begins with "the copy". It is also saved in /run."""
         report, peer = self.reports.get(host, Report()), self.record.peer_of(host)
         link = "" if report.view.is_connected else f" (no replication link to {peer})"
         return {

@@ -1,8 +1,8 @@
-"""`read` returns the `Run` that a job's key has. `why_lost` and `is_overdue` judge it.
+"""The record of a job's last run, and the rules that decide whether it is lost or overdue.
 
-The value of JOBS + name is a JSON object: first the claim of a run, then its end, which has a
-`result`. A run begins when the leader puts its claim into the log, by the leader's clock. The claim
-also has the time by the clocks of most members, which counts if the leader's was wrong.
+The value of JOBS + name is a JSON object. It is written when a host claims a run, and again with a
+`result` when the run ends. A run begins when the leader appends its claim to the log, by the
+leader's clock. The claim also has the majority's time, which applies if that clock was wrong.
 """
 
 from __future__ import annotations
@@ -12,13 +12,14 @@ from typing import NamedTuple
 
 SUCCESS = "success"
 SILENCE_MS = 15_000
-"""As long as a session lasts. A restart of raftd takes less."""
+"""A run is lost if its host is unreachable for this long, which is the TTL of a session. A restart
+of raftd takes less."""
 _DELAY_MS = 60_000
 """A claim may need this long to reach the log."""
 
 
 class Run(NamedTuple):
-    """`result` is SUCCESS or says what went wrong. It is None until the end is recorded."""
+    """One run of a job. `result` is SUCCESS or an error, and None until the end is recorded."""
 
     id: str
     node: str
@@ -28,14 +29,14 @@ class Run(NamedTuple):
     ended_ms: int | None = None
     result: str | None = None
     retry: int = 0
-    """How many runs of its period came before it."""
+    """The number of earlier runs in the same period."""
     period_began_ms: int = 0
     boot: str = ""
     """The boot id of its host."""
     process: str = ""
-    """The namespace and number of the raftctl that waits for its end, if one does."""
+    """The PID namespace and PID of the raftctl process that waits for the run's end, if any."""
     lost: str | None = None
-    """Why no end can be expected, if somebody has asked `why_lost`."""
+    """The result of `why_lost`, if the caller has filled it in. It is not stored."""
 
     @property
     def has_failed(self) -> bool:
@@ -54,7 +55,7 @@ class Sighting(NamedTuple):
 
 
 def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
-    """The arguments are those of a change of the key. Raises ValueError if it has no run."""
+    """Parse a run from a change of the job's key. Raises ValueError if the value is invalid."""
     try:
         record = json.loads(value)
         has_ended, every_ms = "result" in record, int(record["every_ms"])
@@ -79,7 +80,8 @@ def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
 
 
 def why_lost(run: Run, host: Sighting) -> str | None:
-    """None if the run has ended, or may still run."""
+    """Return why the run's result will never be recorded, or None if it has ended or may still
+    be running."""
     if run.result is not None or host.is_alive:
         return None
     if not host.is_member:
@@ -92,10 +94,12 @@ def why_lost(run: Run, host: Sighting) -> str | None:
 
 
 def is_overdue(run: Run, now_ms: int) -> bool:
-    """`now_ms` is from clocks.agreed_ms."""
+    """Return whether two periods have passed since the run began, given clocks.agreed_ms."""
     return now_ms - run.started_ms >= 2 * run.every_ms
 
 
 def is_in_the_future(run: Run, now_ms: int, every_ms: int) -> bool:
-    """Then most clocks were wrong or are now, and nobody can tell whether the next run is due."""
+    """Return whether the run's period begins more than a tenth of a period in the future.
+
+    In that case most clocks were or are wrong, so it is unknown whether the next run is due."""
     return (run.period_began_ms - now_ms) * 10 > every_ms

@@ -1,7 +1,7 @@
 """The names of the keys under raftd/. docs/keys.md has a table of their values.
 
-Earlier releases take every key under a prefix that they know for one of theirs. So a new kind of
-record needs a new prefix.
+Earlier releases treat every key under a prefix that they know as one of their own records. A new
+kind of record therefore needs a new prefix.
 """
 
 # The name of a unit follows these.
@@ -11,11 +11,11 @@ AGENTS = "raftd/agents/"
 """See `report_of`."""
 SERVICES = "raftd/services/"
 HOLDERS = "raftd/holders/"
-"""The value is the node that has last begun to start the set."""
+"""The value is the node that most recently began to start the set."""
 HOLDS = "raftd/holds/"
 MOVES = "raftd/moves/"
-"""The value is the node that should run the unit next. An administrator's wish has no lease. The
-request of a preferred host has that of its agent."""
+"""The value is the node that should run the unit next. An administrator's request has no lease. A
+preferred host's request for failback has the lease of its agent."""
 PREFERENCES = "raftd/preferences/"
 
 # The name of a node follows these.
@@ -36,11 +36,11 @@ REBOOT = "raftd/reboot"
 
 
 def place_of(unit: str, lease: int) -> str:
-    """The key of an agent, or of a hold, in the queue for a unit's lock."""
+    """Return the key of an agent, or of a hold, in the queue for a unit's lock."""
     return f"{UNITS}{unit}/{lease:x}"
 
 
 def report_of(unit: str, lease: int) -> str:
-    """The key of the agent that has this lease in the queue. Without the suffix, it would be a
-    claim for a lock, and a standby would count as a holder."""
+    """Return the key of the report of the agent with this lease. Without the suffix, the key would
+    be a claim for a lock, and a standby would count as a holder."""
     return f"{AGENTS}{unit}/{lease:x}.json"

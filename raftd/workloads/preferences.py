@@ -1,6 +1,6 @@
-"""Which host comes first: `order` for a set that has not started, `should_return` for one that has.
+"""Preferred hosts: `order` ranks hosts before a start, and `should_return` decides on failback.
 
-The lock is the same with and without them, so a mistake costs an interruption, never two holders.
+Preferences do not affect the lock, so a mistake can cause an interruption, but never split-brain.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from raftd.workloads.status import Status
 
 
 class Preference(NamedTuple):
-    """The value of PREFERENCES + unit, as a JSON object. `nodes` has the best one first."""
+    """The value of PREFERENCES + unit, as a JSON object. `nodes` is in order of preference."""
 
     nodes: tuple[str, ...] = ()
     return_after_ms: int = 0
-    """How long a better host must be fit before a running set moves to it. 0 is never."""
+    """How long a preferred host must be eligible before the set fails back. 0 disables failback."""
     suspended: bool = False
-    """An administrator has moved the set since, so it does not return."""
+    """An administrator has since moved the set, which suspends failback."""
 
     @property
     def returns(self) -> bool:
@@ -43,13 +43,13 @@ def encode(preference: Preference) -> str:
 
 
 def decode(value: str | bytes) -> Preference:
-    """What is missing or makes no sense prefers nobody."""
+    """Parse a preference. Missing and invalid fields get their defaults, which prefer no host."""
     found = Preference(**services.fields(Preference()._asdict(), value))
     return found._replace(nodes=tuple(map(str, found.nodes)))
 
 
 def last_holder(holder: Stored | None, service: Stored | None) -> str | None:
-    """The node that has the newest data, unless the set has failed there or was sent away.
+    """Return the node that has the newest data, or None if the set failed there or was moved away.
 
     The arguments are the unit's keys under HOLDERS and SERVICES. The first is written before a
     start. The second is written after a start and after a stop, also by agents of raftd 0.2."""
@@ -62,7 +62,7 @@ def last_holder(holder: Stored | None, service: Stored | None) -> str | None:
 
 
 def order(preference: Preference, last: str | None) -> tuple[str, ...]:
-    """The `order` for services.choose. `last` is the last holder."""
+    """Return the `order` for services.choose: the preferred nodes, or else the last holder."""
     return preference.nodes or ((last,) if last else ())
 
 
@@ -75,10 +75,10 @@ def should_return(
     fit_ms: float,
     is_rebooting: bool,
 ) -> bool:
-    """Whether the standby with this lease should ask for the set, under MOVES.
+    """Return whether the standby with this lease should request failback, under MOVES.
 
-    For `fit_ms`, it has been waiting without a failure or a drain. `is_rebooting`: some host has
-    the turn to reboot."""
+    `fit_ms` is how long it has been waiting without a failure or a drain. `is_rebooting` is true if
+    any host has the turn to reboot."""
     if not preference.returns or fit_ms < preference.return_after_ms or is_rebooting:
         return False
     if not candidates or candidates[0].status is not Status.RUNS:

@@ -1,7 +1,7 @@
-"""`Turn`: which host may reboot, from the key REBOOT. Its value is a JSON object.
+"""`Turn`: the record of which host may reboot, stored as a JSON object in the key REBOOT.
 
-A host takes the turn, reboots, and releases the turn when it works again. In between it cannot
-keep a lease alive, so the key has none. If the host does not come back, no other one reboots.
+A host takes the turn, reboots, and releases the turn when it is healthy again. It cannot renew a
+lease in between, so the key has none. If the host does not come back, no other host reboots.
 
 `raftctl restart` takes the same turn to restart only the node. That turn has a lease.
 """
@@ -12,20 +12,20 @@ import json
 from typing import NamedTuple
 
 MOST_MS = 30 * 60_000
-"""A host that needs longer has a problem."""
+"""A turn that lasts longer than this is overdue."""
 NO_BOOT = ""
 """The `boot` of a turn in which only the node is restarted."""
 
 
 class Turn(NamedTuple):
-    """`boot` is the boot id of the host before its reboot. `drained`: it was drained before it took
-    the turn, and stays so."""
+    """One host's turn. `boot` is the host's boot ID before its reboot. `drained` is true if the
+    host was already drained when it took the turn, in which case it stays drained."""
 
     node: str
     boot: str
     drained: bool
     since_ms: int
-    """By the clocks of most members. raftd 0.2 records none, so the leader's counts."""
+    """When the turn began, by the majority's time. For raftd 0.2, the leader's clock applies."""
     revision: int = 0
 
 
@@ -34,7 +34,7 @@ def encode(turn: Turn) -> bytes:
 
 
 def read(value: bytes, time_ms: int, revision: int) -> Turn:
-    """The arguments are those of a change of the key. Raises ValueError if it has no turn."""
+    """Parse a turn from a change of its key. Raises ValueError if the value is invalid."""
     try:
         found = json.loads(value)
         node, boot, drained = str(found["node"]), str(found["boot"]), found["drained"] is True
@@ -44,5 +44,5 @@ def read(value: bytes, time_ms: int, revision: int) -> Turn:
 
 
 def is_overdue(turn: Turn, now_ms: int) -> bool:
-    """`now_ms` is from clocks.agreed_ms."""
+    """Return whether the turn has lasted too long. `now_ms` is from clocks.agreed_ms."""
     return now_ms - turn.since_ms > MOST_MS

@@ -1,8 +1,8 @@
-"""Who should run a unit: `choose`, from the hosts that have its lock or wait for it.
+"""The queue for a unit's lock, and `choose`, the rule that selects the host to run the unit.
 
-All hosts see the same candidates, so they agree. A host that has the lock but is not chosen
-releases it, and waits again as the last one. `Hold` and `Move` are what else the store has about an
-elected unit, as JSON objects.
+All hosts see the same candidates, so they reach the same decision. A host that has the lock but is
+not chosen releases it, and rejoins the queue at the end. `Hold` and `Move` are further records of
+an elected unit, which are stored as JSON objects.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftd.workloads.status import Status
 # The steps of a hold: see raftctl.elect.holds.
 ASKED, TAKEN, SAVED, RESUMING = "asked", "taken", "saved", "resuming"
 
-# The reasons of a move. Any other text says how the set has failed.
+# The reasons of a move, which are stored. Any other text describes how the set has failed.
 FIRST_START = "first start"
 WAS_MOVED = "an administrator has moved it"
 WAS_DRAINED = "its node is drained"
@@ -65,9 +65,11 @@ class Hold(NamedTuple):
 
 
 class Move(NamedTuple):
-    """The value of SERVICES + unit: the set has left the node `before` for `reason`, and `node` has
-    started it. `node` is empty until one has. The key has no lease, so it also shows that a unit is
-    elected when no agent is left. The last agent deletes it if it is no longer enabled."""
+    """The value of SERVICES + unit: the set left the node `before` for `reason`, and `node` started
+    it. `node` is empty until a host has done so.
+
+    The key has no lease, so it also shows that a unit is elected when no agent is left. The last
+    agent deletes the key if that agent is no longer enabled."""
 
     node: str = ""
     before: str = ""
@@ -76,7 +78,7 @@ class Move(NamedTuple):
 
     @property
     def is_failover(self) -> bool:
-        """Another host has started the set, and no administrator has caused that."""
+        """Whether another host has started the set after an unplanned stop."""
         has_moved = bool(self.node and self.before) and self.node != self.before
         return has_moved and self.reason not in _PLANNED
 
@@ -87,14 +89,14 @@ def choose(
     drained: Collection[str],
     order: Sequence[str] = (),
 ) -> Candidate | None:
-    """The one who should run the unit. `candidates` begin with the one who has the lock.
+    """Return the candidate that should run the unit. `candidates` starts with the holder.
 
-    The unit stays where it is, unless it has just ended there, the node is drained, or an
-    administrator wants another one. A broken host is tried only if an administrator wants that, or
-    if the unit runs nowhere. `order` has the nodes that come first, if the set has not started.
+    The unit stays where it is, unless it has just failed there, the node is drained, or another
+    node is `wanted`. A broken host is tried only if it is wanted, or if the unit runs nowhere.
+    `order` has the nodes that take precedence if the set has not started.
 
-    Agents of raftd 0.2 compare only the first three things. What follows may only break their
-    ties, or they and newer agents would pass the lock to each other for ever.
+    Agents of raftd 0.2 compare only the first three elements of `standing`. Later elements may only
+    break their ties, or older and newer agents would pass the lock back and forth indefinitely.
     """
 
     def trouble(each: Candidate) -> int:
@@ -118,9 +120,10 @@ def better(
     drained: Collection[str],
     order: Sequence[str] = (),
 ) -> Candidate | None:
-    """To whom the first candidate, which has the lock, should leave it. None if it keeps it.
+    """Return the candidate to which the holder (the first candidate) should yield the lock, or None
+    if the holder keeps it.
 
-    Nobody stops a set for a wanted host that cannot start it."""
+    A set is never stopped for a wanted host that cannot start it."""
     found = [each for each in candidates if each.status is not Status.HELD_SILENT]
     if any(each.node == wanted and each.cannot_start for each in found[1:]):
         wanted = None
@@ -129,7 +132,7 @@ def better(
 
 
 def by_unit(claims: Sequence[Mapping[str, Any]]) -> dict[str, list[Candidate]]:
-    """The candidates for each unit, from the answer of io.raftd.Leases.Locks."""
+    """Return the candidates for each unit, from the response of io.raftd.Leases.Locks."""
     found: dict[str, list[Candidate]] = {}
     for claim in claims:
         lock = a2b_base64(claim["lock"]).decode(errors="replace")
@@ -141,18 +144,19 @@ def by_unit(claims: Sequence[Mapping[str, Any]]) -> dict[str, list[Candidate]]:
 
 
 def agent_of(unit: str) -> str:
-    """The service that runs the unit on one host, as people type it."""
+    """Return the name of the unit's agent service, in the form that users type."""
     name = f"{unit}.service" if unit.endswith(".target") else unit.removesuffix(".service")
     return f"raftd-elect@{name}"
 
 
 def is_only_part(candidates: Sequence[Candidate]) -> bool:
-    """Whether the unit is not elected itself: only other sets have or want its lock."""
+    """Return whether the unit is not elected itself, so that only other sets claim its lock."""
     return bool(candidates) and all(each.status is Status.PART for each in candidates)
 
 
 def merge_hold(candidates: list[Candidate]) -> list[Candidate]:
-    """A host with a hold has two keys in the queue. That of its agent knows more."""
+    """Merge the two keys that a host in maintenance mode has in the queue. The status of the
+    agent's key takes precedence, because it is more specific than that of the hold's key."""
     hold = next((each for each in candidates if each.status is Status.HELD_SILENT), None)
     if hold is None or hold.node != candidates[0].node:
         return candidates
@@ -171,12 +175,13 @@ def encode(record: Hold | Move) -> str:
 
 
 def decode(empty: R, value: str | bytes) -> R:
-    """Fields that are missing or make no sense stay as they are in `empty`."""
+    """Parse a record. Missing and invalid fields keep the values that they have in `empty`."""
     return empty._replace(**fields(empty._asdict(), value))
 
 
 def fields(usual: Mapping[str, object], value: str | bytes) -> dict[str, Any]:
-    """Those fields of a JSON object that have the names and types of `usual`. Arrays are tuples."""
+    """Return the fields of a JSON object that match `usual` in name and type, with arrays as
+    tuples. Return no fields if the value is not valid JSON."""
     try:
         found = dict(json.loads(value))
     except (ValueError, TypeError, RecursionError):

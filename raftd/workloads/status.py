@@ -1,4 +1,4 @@
-"""`Status`: what a host says about itself in the queue for a unit's lock.
+"""`Status`: the status that a host publishes in the queue for a unit's lock.
 
 The value of the host's key is an English sentence, which agents of all releases read. `Status.of`
 is the only code that interprets the sentence. The texts must never change, because an older agent
@@ -52,7 +52,7 @@ class Status(StrEnum):
 
     @property
     def works(self) -> bool:
-        """As far as anybody knows, the host runs this very set, or could run it."""
+        """Whether the host runs this set, or could run it as far as is known."""
         return self.is_held or self in {Status.RUNS, Status.WAITS, Status.BLOCKED}
 
     @property
