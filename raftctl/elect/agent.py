@@ -126,7 +126,7 @@ class Agent:
         except CallFailed:
             pass  # the next call retries
         except OSError as error:
-            self.host.tell(f"cannot save the hold: {error}")
+            self.host.tell(f"cannot save the state of maintenance mode: {error}")
 
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
         """Call `Runner.watch`. No file shows a stop that hangs or the end of a target, so a running
@@ -159,7 +159,7 @@ class Agent:
             if self._check is not None:
                 self._check.reset()  # this ends its probe
             self.runner.foreign.look("")  # this ends its inspection
-            host.log("reloading: the agent executes itself again, and the set is not disturbed")
+            host.log("reloading: re-executing the agent without interrupting the service")
             raise Interrupt(Event.RELOADED)
 
     def find_set(self, wait: Wait) -> Verdict:
@@ -198,7 +198,7 @@ class Agent:
 
     def warn(self, refusal: Failure | None) -> None:
         if refusal is not None and str(refusal) != self._warning:
-            self.host.log(f"<4>its next start will be refused: {refusal}")
+            self.host.log(f"<4>the agent's next start will be refused: {refusal}")
         self._warning = str(refusal)
 
     def wait(self, kill_at: float = math.inf) -> None:

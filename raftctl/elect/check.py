@@ -71,7 +71,7 @@ class Check:
             self._count += 1
             if self._count == self.settings.failures:
                 self.failure = cut(clean(problem), 100, "...")
-                self._host.log(f"the check has failed: {self.failure}")
+                self._host.log(f"health check failed: {self.failure}")
         else:
             self._due = min(self._due, self._began + _FIRST_INTERVAL_S)
 

@@ -154,7 +154,7 @@ class Election:
         while not self._host.must_end:
             tenure.renew()
             if tenure.must_stop:
-                self._host.tell(f"stops {self._name}, because it is not sure to have the lock")
+                self._host.tell(f"stopping {self._name}: cannot confirm the lock")
                 return Event.INTRUDED
             if self._ask_for_place():
                 self._service = Service(agent)
@@ -170,7 +170,7 @@ class Election:
         except Invalid as error:
             raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
-            self._host.tell(f"cannot ask for the lock: {error}")
+            self._host.tell(f"cannot request the lock: {error}")
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None
 
@@ -191,9 +191,9 @@ class Election:
         before = None
         while True:
             if (lost := tenure.renew()) is not None:
-                raise Interrupt(Event.LOST, f"has lost its place in the queue: {lost.reason}")
+                raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
             if self._host.must_end:
-                raise Interrupt(Event.TERMINATED, "does not wait any more")
+                raise Interrupt(Event.TERMINATED, "leaving the queue: the agent is stopping")
             if not tenure.has_lock and place.waiting is not None and agent.news.has_requests(place):
                 agent.follow_hold(place)
             if tenure.hold:
@@ -202,12 +202,12 @@ class Election:
                 return Event.GRANTED
             self._look_around()
             if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
-                self._host.tell(f"stops {self._name} here, because {self._who_runs()}")
+                self._host.tell(f"stopping {self._name}: {self._who_runs()}")
                 tenure.doubt()
                 return Event.INTRUDED
             if not tenure.may_be_running and tenure.choice.can_improve(tenure.margins):
                 ttl_s = tenure.choice.wanted.ttl_s
-                raise Interrupt(Event.LOST, f"queues again, with a TTL of {ttl_s:g} s")
+                raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
             if place.waiting != before:
                 before = place.waiting
                 self._host.tell(self._who_runs())
@@ -256,7 +256,9 @@ class Election:
 
     def _stay(self) -> Event:
         agent, tenure, place = self._agent, self._tenure, self._place
-        self._host.tell(f"{self._name} is held here until `raftctl units resume {self._name}`")
+        self._host.tell(
+            f"{self._name} is in maintenance mode until you run `raftctl units resume {self._name}`"
+        )
         while not self._host.must_end:
             if not tenure.hold:
                 return Event.HOLD_ENDED
@@ -286,7 +288,7 @@ class Election:
     def _end(self) -> Event:
         tenure = self._tenure
         if self._refusal is not None and tenure.may_be_running:
-            self._host.log(f"stops {self._name}, which must not run without the lock")
+            self._host.log(f"stopping {self._name}: it must not run without the lock")
         if not tenure.hold:
             self._agent.stop()
         tenure.release()

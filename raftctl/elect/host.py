@@ -114,7 +114,7 @@ def ask(names: Sequence[str]) -> list[Unit]:
     command.has_ended(wait=True)
     found = read(command.close())
     if len(found) != len(names) or not found[-1].state:
-        raise Failure("systemd does not answer")
+        raise Failure("systemd does not respond")
     return found
 
 

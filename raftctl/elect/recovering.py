@@ -34,7 +34,7 @@ class Recovering:
             queue = agent.queue.candidates()
             # A stale read may lack this agent's own last write, so the reset is confirmed.
             if _was_reset(place, queue) and _was_reset(place, agent.queue.candidates(stale=False)):
-                agent.host.log("an administrator has reset the failures of this host")
+                agent.host.log("an administrator reset the failure state of this host")
                 agent.fitness, place.state = Fitness(), Status.WAITS
             elif queue and agent.fitness.is_broken and now >= agent.fitness.offers_at:
                 self._follow(queue[0])
@@ -45,7 +45,7 @@ class Recovering:
         agent, fitness = self._agent, self._agent.fitness
         if holder.status is Status.AILING or self._reports_failure(holder):
             if not fitness.is_offered:
-                agent.host.log(f"offers to try {agent.name} again: it is failing on {holder.node}")
+                agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
             fitness.is_offered = True
         elif holder.status is Status.RUNS or holder.status.is_held:
             fitness.is_offered = False

@@ -137,7 +137,7 @@ class Runner:
             self._files.save_users(users)
             return self._files.save(members, others)
         except OSError as error:
-            self._host.log(f"cannot save the set, so its guards may be outdated: {error}")
+            self._host.log(f"cannot save the set, so its start guards may be outdated: {error}")
             return True
 
     # ---- starting and watching

@@ -84,12 +84,12 @@ class Service:
         if agent.is_running:
             return True
         if agent.obstacles.veto:
-            self._host.tell(f"does not start {self._name}: {agent.obstacles.veto}")
+            self._host.tell(f"not starting {self._name}: {agent.obstacles.veto}")
             agent.stop()  # a hold has left the guard open
         elif agent.fences and not agent.tenure.margins.fences:
-            raise Interrupt(Event.YIELDED, "queues again, for a lease that can be fenced")
+            raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
         elif Status.of(agent.standing) is Status.UNFIT:
-            self._host.tell(f"does not start {self._name} until its check passes")
+            self._host.tell(f"not starting {self._name} until its health check passes")
         elif self._host.now() >= agent.fitness.rests_until:
             return True
         self._standing = ""
@@ -118,8 +118,8 @@ class Service:
         self._standing = standing
         self._host.tell(standing)
         if self._agent.tenure.may_be_running:
-            raise Interrupt(Event.DISPLACED, f"stops {self._name}, because it {standing}", standing)
-        # Another set waits for this host's lock. The two could wait for each other for ever.
+            raise Interrupt(Event.DISPLACED, f"stopping {self._name}: it {standing}", standing)
+        # If another set waits for this host's lock, the two could deadlock.
         if any(each.status is Status.PART for each in self._agent.queue.candidates()):
             raise Interrupt(Event.YIELDED, standing)
 
@@ -146,7 +146,7 @@ class Service:
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self._standing = agent.standing
         if Status.of(self._standing) is not Status.RUNS:
-            self._host.tell(f"starts {self._name}")
+            self._host.tell(f"starting {self._name}")
         self._is_excused = bool(agent.obstacles.look_at_links())
         agent.runner.start(self._tick)
         if (check := agent.service_check) is not None:
@@ -164,7 +164,7 @@ class Service:
         while self._unsteady_at == since:
             check = agent.standby_check
             self._standing = Status.AILING if check is not None and check.failure else Status.RUNS
-            self._host.tell(f"runs here since {agent.runner.root.since}")
+            self._host.tell(f"running here since {agent.runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
                     agent.queue.record_start(self._place)
@@ -229,7 +229,7 @@ class Service:
                 fitness.rest(why.reason, now)
             else:
                 fitness.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)
-            self._host.tell(f"{why}: not again here for {fitness.rest_s:g} s")
+            self._host.tell(f"{why}: not retrying on this host for {fitness.rest_s:g} s")
         elif self._up_since is not None and now >= self._up_since + SHORT_S:
             fitness.forget()
         # When the host shuts down, systemd may stop the set just before the agent.
@@ -248,11 +248,11 @@ class Service:
 
     def _check_lease(self) -> None:
         if self._host.must_end:
-            raise Interrupt(Event.TERMINATED, f"stops {self._name}", AGENT_STOPPED)
+            raise Interrupt(Event.TERMINATED, f"stopping {self._name}", AGENT_STOPPED)
         if (lost := self._agent.tenure.renew()) is not None:
             # With a reason on record, this host no longer comes first as the last holder.
             reason = "its lock was broken" if lost.was_broken else ""
-            sentence = f"stops {self._name}, because the lock is lost: {lost.reason}"
+            sentence = f"stopping {self._name}: lost the lock: {lost.reason}"
             raise Interrupt(Event.LOST, sentence, reason)
 
     def _look(self) -> None:
@@ -312,7 +312,7 @@ class Service:
 
     def _follow_keeper(self) -> None:
         if self._agent.tenure.arm() and self._agent.files.keeper_is_stopping():
-            status = f"stops {self._name}, because {KEEPER_STOPPED}"
+            status = f"stopping {self._name}: the watchdog daemon is stopping"
             raise Interrupt(Event.YIELDED, status, KEEPER_STOPPED)
 
     def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
@@ -325,8 +325,9 @@ class Service:
                 return
             if not agent.tenure.may_be_running and Status.of(standing) is not Status.WAITS:
                 agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
-            raise Interrupt(Event.YIELDED, f"leaves {self._name} to {better[0]}", better[1])
-        if wish is not None:  # it is fulfilled, or cannot be
+            sentence = f"releasing the lock: this host leaves {self._name} to {better[0]}"
+            raise Interrupt(Event.YIELDED, sentence, better[1])
+        if wish is not None:  # the request is fulfilled, or cannot be fulfilled
             self._heeds_rank = False
             agent.fitness.is_offered = True
             agent.say(self._standing or agent.standing)

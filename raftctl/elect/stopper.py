@@ -75,7 +75,7 @@ class Stopper:
         runner = self._runner
         for each in members:
             if runner.units[each.name].has_ended and runner.has_processes(each.name, each.group):
-                self._host.tell(f"kills the processes that {each.name} has left behind")
+                self._host.tell(f"killing leftover processes of {each.name}")
                 self._host.kill(each.name, each.group)
 
     def prepare_stop(self) -> None:

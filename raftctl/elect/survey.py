@@ -86,7 +86,7 @@ def leases(session: Session) -> dict[int, dict[str, Any]]:
 def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:
     """Return the unit's candidates from a result of `units`. Raises Failure if it has none."""
     if name not in found:
-        sentence = f"no host runs {name}, or waits for it: `raftctl units` lists those that do"
+        sentence = f"no host runs {name} or is a standby for it: run `raftctl units` to list units"
         raise Failure(sentence, ExitCode.NOT_FOUND)
     return found[name]
 
@@ -112,7 +112,7 @@ def unit_named(session: Session, word: str) -> str:
     if not found and f"{word}.service" in recorded:
         return elected_name(word)  # a service that is named after an address
     if not found:
-        sentence = f"no elected unit has the address {ip}: `raftctl units` lists the units"
+        sentence = f"no elected unit has the address {ip}: run `raftctl units` to list units"
         raise Failure(sentence, ExitCode.NOT_FOUND)
     return found.pop()
 
@@ -135,9 +135,10 @@ def why_needed(session: Session, node: str) -> str | None:
         if holder.node != node:
             continue
         if found.is_held(unit):
-            return f"{unit} is held on {node}: `raftctl units resume {unit}` ends that"
+            remedy = f"run `raftctl units resume {unit}` to end it"
+            return f"{unit} is in maintenance mode on {node}: {remedy}"
         if holder.works and not found.has_standby(unit):
-            return f"{unit} has no working standby: `raftctl units` says why"
+            return f"{unit} has no eligible standby: run `raftctl units` to see why"
     return None
 
 
@@ -171,6 +172,6 @@ def _check_node(session: Session, node: str, unit: str) -> None:
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
     for member in status["members"]:
         if member["name"] == node and member["reachable"] and member.get("problem"):
-            sentence = f"{unit} can leave {node} only when that node works again"
-            remedy = "`raftctl doctor` says what to do"
+            sentence = f"{unit} cannot move off {node} until that node has recovered"
+            remedy = "run `raftctl doctor` for advice"
             raise Failure(f"{sentence}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)

@@ -246,13 +246,13 @@ class Tenure:
         try:
             self._files.remember(self._saved, permits=self.position.is_guard_open)
         except OSError as error:
-            self._host.tell(f"cannot write in /run/raftd-elect: {error.strerror}")
+            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
 
     def _save_fence(self, until: float | None) -> bool:
         try:
             self._files.save_fence(until)
         except OSError as error:
-            self._host.tell(f"cannot write in /run/raftd-elect: {error.strerror}")
+            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
             return False
         return True
 

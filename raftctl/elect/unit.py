@@ -83,7 +83,7 @@ class Unit(NamedTuple):
 def elected_name(name: str) -> str:
     """Return the full name of a service or target that can be elected. Raises Failure."""
     if not name or name[0] == "-" or not all(c.isalnum() or c in ":-_.@\\" for c in name):
-        raise Failure(f"{name!r} is not the name of a unit", ExitCode.USAGE)
+        raise Failure(f"{name!r} is not a valid unit name", ExitCode.USAGE)
     return name if name.endswith(".target") else full_name(name)
 
 
@@ -91,10 +91,10 @@ def full_name(name: str) -> str:
     """Return a service's name with the suffix .service, which users may omit. Raises Failure."""
     bare = name.removesuffix(".service")
     if bare.endswith("@"):
-        sentence = f"{bare}.service is a template: say which service you mean, as in {bare}NAME"
+        sentence = f"{bare}.service is a template: specify an instance, such as {bare}NAME"
         raise Failure(sentence, ExitCode.USAGE)
     if bare.endswith(".timer"):
-        sentence = f"{bare} is not a service: name the one that it starts"
+        sentence = f"{bare} is not a service: specify the service that the timer starts"
         raise Failure(sentence, ExitCode.USAGE)
     return f"{bare}.service"
 

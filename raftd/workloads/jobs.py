@@ -76,7 +76,7 @@ def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
             process=str(record.get("process", "")),
         )
     except (LookupError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError("it is not a run") from error
+        raise ValueError("invalid job record") from error
 
 
 def why_lost(run: Run, host: Sighting) -> str | None:
@@ -89,8 +89,8 @@ def why_lost(run: Run, host: Sighting) -> str | None:
     if run.boot and host.boot and run.boot != host.boot:
         return f"{run.node} has rebooted"
     if host.is_alive is False:
-        return "its raftctl has ended"
-    return f"{run.node} does not answer" if host.silent_ms >= SILENCE_MS else None
+        return "its raftctl process has exited"
+    return f"{run.node} does not respond" if host.silent_ms >= SILENCE_MS else None
 
 
 def is_overdue(run: Run, now_ms: int) -> bool:

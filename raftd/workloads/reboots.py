@@ -40,7 +40,7 @@ def read(value: bytes, time_ms: int, revision: int) -> Turn:
         node, boot, drained = str(found["node"]), str(found["boot"]), found["drained"] is True
         return Turn(node, boot, drained, int(found.get("since_ms", time_ms)), revision)
     except (LookupError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError("it is not a turn") from error
+        raise ValueError("invalid reboot record") from error
 
 
 def is_overdue(turn: Turn, now_ms: int) -> bool:

@@ -33,7 +33,8 @@ def enable(hosts: Hosts) -> None:
     for host in hosts.values():
         install(host)
         host.run("systemctl", "enable", "--now", ELECT)
-        host.until(f"systemctl show {ELECT} -P StatusText | grep -E '^runs here since|^node1 runs'")
+        status = "^(running|runs) here since|^node1 runs"  # earlier releases say "runs"
+        host.until(f"systemctl show {ELECT} -P StatusText | grep -E '{status}'")
 
 
 def moves_from(node: str, asked: Machine) -> str:

@@ -104,7 +104,7 @@ def test_a_host_that_cannot_have_an_address_says_why_and_does_not_try_again(
         ("foo", 2, "raftd-address@foo: the name must be an address"),
         ("192.0.2.255-24", 2, "192.0.2.255 is the broadcast address"),
         ("192.0.2.1-24", 6, "192.0.2.1 is already configured on eth0"),
-        ("203.0.113.1-24", 6, "add the name of one to that of the service"),
+        ("203.0.113.1-24", 6, "append an interface to the service name"),
     ):
         unit = f"raftd-address@{name}"
         assert host.run("systemctl", "start", unit, check=False).returncode != 0
@@ -137,19 +137,19 @@ def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
     first.write(f"/run/systemd/system/{agent}.service.d/a.conf", "[Service]\nRestart=no\n")
     for machine in (first, second):
         machine.run("systemctl", "enable", "--now", agent)
-        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^runs here|^node1 runs'")
+        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node1 runs'")
     first.sh(f"kill -STOP $(systemctl show {agent} -P MainPID)")
     three_hosts.cut("node1")
     second.until(f"systemctl is-active {unit}")
     assert not has(first, ip)
-    assert f"{ip} is withdrawn" in first.journal("-u", unit)
+    assert f"removed {ip}: the agent did not confirm" in first.journal("-u", unit)
 
     three_hosts.heal("node1")
     first.until(f"systemctl is-failed {agent}")
     first.run("systemctl", "start", agent)
     first.until(f"systemctl show {agent} -P StatusText | grep '^node2 runs'")
     second.run("systemctl", "stop", agent)
-    first.until(f"systemctl show {agent} -P StatusText | grep '^runs here'")
+    first.until(f"systemctl show {agent} -P StatusText | grep '^running here'")
     assert has(first, ip)
 
 

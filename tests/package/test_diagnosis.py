@@ -99,7 +99,7 @@ def killed_leader(hosts, leader, other):
     leader.sh(f"kill -KILL {leader.show(f'raftd@{leader.name}', 'MainPID')}")
     says(other, "doctor", f"member-down {leader.name}.*refused.*no-tolerance")
     leader.sh(says(leader, "doctor", "node-down.*signal").rpartition("Next: ")[2])
-    says(other, "explain", "Cause .*(killed|without a clean stop)")
+    says(other, "explain", "Cause .*(killed|did not shut down cleanly)")
 
 
 def frozen_leader(hosts, leader, other):
@@ -149,7 +149,7 @@ def lost_job(hosts, leader, other):
     other.sh("systemd-run raftctl once report --every 20h -- sleep infinity")
     leader.until("raftctl jobs | grep running")
     hosts.power_off(other.name)
-    says(leader, "doctor", f"job-lost report.*{other.name} does not answer")
+    says(leader, "doctor", f"job-lost report.*{other.name} does not respond")
 
 
 def failed_backup(hosts, leader, other):

@@ -41,7 +41,7 @@ def test_the_agent_of_a_target_is_replaced_and_its_set_goes_on(host):
         before = host.show(agent, "MainPID")
         host.sh(f"systemctl kill --signal={signal} {agent}")
         host.until(f"systemctl show {agent} -P MainPID | grep -vxE '0|{before}'")
-        host.until(f"systemctl show {agent} -P StatusText | grep 'runs here'")
+        host.until(f"systemctl show {agent} -P StatusText | grep 'running here'")
         assert host.show("a", "MainPID") == process
     host.sh("systemctl restart raftd-elect@t.target")
     host.until(f"systemctl is-active {agent} && systemctl is-active a")

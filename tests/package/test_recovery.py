@@ -46,14 +46,14 @@ def test_a_crash_loop_moves_the_service_and_one_command_resets_the_host(three_ho
     pids = [each.show(ELECT, "MainPID") for each in agents]
     for each in agents:
         each.run("systemctl", "reload", ELECT)
-        each.until(f"journalctl -u {ELECT} | grep -A1 reloading: | grep -E 'runs (app|here)'")
+        each.until(f"journalctl -u {ELECT} | grep -A1 reloading: | grep -E 'runs app|running here'")
     assert [each.show(ELECT, "MainPID") for each in agents] == pids
     assert second.show("app", "InvocationID") == run
     assert "on node1 is broken" in third.out("raftctl", "units")
 
     said = third.out("raftctl", "units", "reset-failed", "app")
     assert said == "node1 is eligible for app.service again"
-    first.until(f"journalctl -u {ELECT} | grep 'has reset the failures'")
+    first.until(f"journalctl -u {ELECT} | grep 'reset the failure state'")
     third.until("raftctl status --check")
 
 

@@ -59,5 +59,5 @@ def test_a_restart_is_no_failure_and_its_leftovers_stop_with_the_set(host, order
         host.sh(restart)  # systemd does not stop a scope when it restarts the scope's slice
         host.until(f"{processes} | grep -vxE '{'|'.join(before)}'")
     host.until("raftctl units | grep 'node1  runs'")
-    assert "not again here" not in host.journal("-t", "raftd-elect")
+    assert "not retrying on this host" not in host.journal("-t", "raftd-elect")
     host.sh(f"systemctl stop raftd-elect@app; ! {WORKS}")

@@ -184,7 +184,7 @@ def test_a_lock_that_is_broken_stops_the_unit(world: World) -> None:
     world.lease("close", world.queue()[0].lease, "it hangs")
     world.run(2)
     assert world.running() == ["node2"]
-    assert "stops app.service, because the lock is lost: it hangs" in world["node1"].said
+    assert "stopping app.service: lost the lock: it hangs" in world["node1"].said
 
 
 def test_a_lock_may_have_been_taken_away_so_the_unit_is_killed_soon(world: World) -> None:
@@ -225,7 +225,7 @@ def test_a_unit_that_is_started_by_hand_is_stopped_if_another_host_has_the_lock(
     world["node2"].start()
     world.run(2)
     assert world.running() == ["node1"]
-    assert "stops app.service here, because node1 runs app.service" in world["node2"].said
+    assert "stopping app.service: node1 runs app.service" in world["node2"].said
 
 
 def test_a_unit_that_is_started_by_hand_on_a_host_that_is_cut_off_is_stopped(world: World) -> None:

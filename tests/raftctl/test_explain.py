@@ -75,7 +75,7 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
     start = (KEY, "b", encode(Move("b", "a", UNRECORDED)))
     serve(daemon, *[reset] * is_earlier, FIRST, start, reset)
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
-    assert ("watchdog has reset" in found["cause"]) != is_earlier
+    assert ("watchdog reset" in found["cause"]) != is_earlier
     assert (found["unknown"] is None) != is_earlier
 
 
@@ -84,8 +84,8 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
     [
         (["explain"], 0, "a does not answer"),
         (["explain", "0"], 5, "of term 0"),
-        (["explain", "mail"], 5, "nothing is known of mail.service"),
-        (["explain", "a b"], 2, "not the name of a unit"),
+        (["explain", "mail"], 5, "no records for mail.service"),
+        (["explain", "a b"], 2, "not a valid unit name"),
         (["events", "--since", "soon"], 2, "not a duration"),
     ],
 )
