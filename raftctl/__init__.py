@@ -1,5 +1,5 @@
-"""raftctl: the command line for administrators. It calls the local daemon over its Unix socket.
+"""raftctl, the administration tool for raftd clusters. It calls the local node over a Unix socket.
 
-It must start fast. So it first imports only click and the connection of raftd.client, and the rest
-when needed.
+raftctl must start quickly. At startup it imports only click and the connection of raftd.client;
+everything else is imported on demand.
 """

@@ -1,4 +1,4 @@
-"""`python -m raftctl`."""
+"""Entry point for `python -m raftctl`."""
 
 import sys
 

@@ -1,7 +1,7 @@
-"""The types of the daemon's answers, as in raftd/varlink/interfaces/*.varlink.
+"""Types of the daemon's responses, as defined in raftd/varlink/interfaces/*.varlink.
 
-A field that may be null may also be missing, so use `.get` to read it. Import this module only for
-type checking, because it takes 7 ms to create these classes.
+A nullable field may also be absent, so read it with `.get`. Import this module only for type
+checking, because creating these classes takes 7 ms.
 """
 
 from __future__ import annotations
@@ -144,7 +144,7 @@ class Event(TypedDict):
 
 
 class Claim(TypedDict):
-    """Keys and values are in base64."""
+    """A request for a lock, either granted or waiting. Keys and values are in base64."""
 
     lock: str
     lease: int

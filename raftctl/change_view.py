@@ -1,4 +1,4 @@
-"""Shows what a change of the members means: the quorums before and after it, and warnings."""
+"""Formats the effect of a membership change: the quorum before and after it, and any warnings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftctl status --check`: the cluster in one line and one exit code, like a Nagios plugin."""
+"""`raftctl status --check`: cluster health as one line and an exit status, like a Nagios plugin."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class State(enum.IntEnum):
-    """The value is the exit code."""
+    """A Nagios service state. The value is the exit status."""
 
     OK = 0
     WARNING = 1
@@ -23,7 +23,7 @@ class State(enum.IntEnum):
 
 
 def judge(status: Status) -> tuple[State, str]:
-    """The state of the cluster, and a sentence with the reason."""
+    """Return the state of the cluster and a one-line explanation."""
     found = findings.of(status)
     if not found:
         tolerated = status_view.tolerated(status)
@@ -37,7 +37,10 @@ def judge(status: Status) -> tuple[State, str]:
 
 
 def state_of(found: list[Finding]) -> State:
-    """A node that is not ready has not examined the services, so it may miss a critical finding."""
+    """Return the overall state for a list of findings.
+
+    A node that is not ready has not examined the services and may miss a critical finding, so its
+    state is UNKNOWN at best."""
     if any(each["severity"] == findings.CRITICAL for each in found):
         return State.CRITICAL
     if any(each["code"] == "not-ready" for each in found):
@@ -46,6 +49,6 @@ def state_of(found: list[Finding]) -> State:
 
 
 def of_failure(failure: Failure) -> tuple[State, str]:
-    """The state if this host's node could not be asked."""
+    """Return the state and explanation to report if the local node could not be queried."""
     is_down = failure.code in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}
     return State.CRITICAL if is_down else State.UNKNOWN, str(failure)

@@ -1,11 +1,11 @@
-"""`run` runs a command and returns its exit status. `run_locked` does so as long as a lock is held.
+"""Runs a child command, either unconditionally (`run`) or while a lock is held (`run_locked`).
 
 The main thread starts the command and waits for it, because the kernel kills the command when the
-thread that has started it ends (prctl(2), PR_SET_PDEATHSIG). A second thread waits for the daemon,
+thread that started it exits (prctl(2), PR_SET_PDEATHSIG). A second thread listens to the daemon,
 and stops the command in time if the lock is lost.
 
-With a lock, the command inherits a file that it does not use. raftd and raftctl know from the lock
-on this file (flock(2)) whether any process that has inherited it is still alive.
+With a lock, the command inherits a file that it does not use. The flock(2) lock on this file tells
+raftd and raftctl whether any process that inherited the file is still alive.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _PASSED_ON = {
 _PR_SET_PDEATHSIG = 1
 _PAUSE_S = 0.1
 _PATIENCE_S = 1.0
-"""Processes that end together with the command are not worth a message."""
+"""How long to wait for leftover processes before printing a message about them."""
 _LOCKED = re.compile(r"^lock:.* FLOCK .* WRITE ", re.MULTILINE)
 
 
@@ -48,26 +48,30 @@ def run(
     more: Mapping[str, str] = MappingProxyType({}),
     started: Callable[[int], None] = lambda _: None,
 ) -> int:
-    """Pass on signals until the command ends. `more` is added to its environment, and `started` is
-    called with its process id. Raises Failure if the command cannot be run."""
+    """Run a command, forward signals to it, and return its exit status.
+
+    `more` is added to the command's environment, and `started` is called with its process ID.
+    Raises Failure if the command cannot be run."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _PASSED_ON | {signal.SIGCHLD})
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, nobody learns the status
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # SIG_IGN would discard the exit status
     try:
         pid = _start(command, more, before)
         started(pid)
         status = _wait(pid)
         while signal.sigtimedwait(_PASSED_ON, 0):
-            pass  # the command has got them, or does not need them any more
+            pass  # discard pending signals: the command has exited
         return status
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) -> int:
-    """`files` are those that the daemon has sent with the lock, and the first one is locked.
+    """Run a command while `lock` is held, and return its exit status.
 
-    Raises Failure if the command cannot be run, or if the lock was lost. Then nobody needs the lock
-    any more. After any other exception, processes that the command has started may still have it.
+    `files` are the descriptors that the daemon sent with the lock; the first one is locked.
+
+    Raises Failure if the command cannot be run or the lock was lost. In both cases no process needs
+    the lock anymore. After any other exception, children of the command may still hold it.
     """
     file, probe = files
     os.set_inheritable(file, True)
@@ -88,12 +92,12 @@ def _start(command: Sequence[str], more: Mapping[str, str], mask: set[int | sign
 
     def before_exec() -> None:
         prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-        if os.getppid() != parent:  # it was killed before that
+        if os.getppid() != parent:  # the parent was killed before prctl took effect
             os._exit(ExitCode.FAILED)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     try:
-        # Other files that raftctl has inherited are for the command, too.
+        # The command also inherits any other files that raftctl has inherited.
         child = subprocess.Popen(  # noqa: S603 - the user's own command
             command,
             env={**os.environ, **more},
@@ -110,13 +114,13 @@ def _start(command: Sequence[str], more: Mapping[str, str], mask: set[int | sign
 
 
 def _wait(pid: int) -> int:
-    """Pass on signals until the process ends, and return its status as a shell does.
+    """Forward signals until the process exits, and return its status as a shell reports it.
 
-    The process stays a zombie, so nobody else gets its number."""
+    The process is left as a zombie, so that its process ID cannot be reused."""
     options = os.WEXITED | os.WNOHANG | os.WNOWAIT
     while (ended := os.waitid(os.P_PID, pid, options)) is None:
         received = signal.sigwaitinfo(_PASSED_ON | {signal.SIGCHLD})
-        # What was typed at the terminal comes from the kernel, and the command has got it, too.
+        # Keyboard signals come from the kernel, which has also delivered them to the command.
         if received.si_signo != signal.SIGCHLD and received.si_code <= 0:
             with suppress(OSError):
                 os.kill(pid, received.si_signo)
@@ -124,7 +128,7 @@ def _wait(pid: int) -> int:
 
 
 def _wait_for_others(probe: int, command: str) -> None:
-    """Processes that the command has left behind still have the lock."""
+    """Wait until all processes that inherited the lock from the command have exited."""
     end = time.monotonic() + _PATIENCE_S
     while time.monotonic() < end:
         with suppress(BlockingIOError):
@@ -138,7 +142,7 @@ def _wait_for_others(probe: int, command: str) -> None:
 
 
 class _Guard:
-    """Stops the command if the lock is lost. `reason` then says why."""
+    """Stops the command if the lock is lost, and records why in `reason`."""
 
     def __init__(self, lock: AsyncLock, file: int) -> None:
         self.reason: str | None = None
@@ -184,7 +188,7 @@ class _Guard:
                 os.kill(pid, number)
 
     def _heirs(self) -> Iterator[int]:
-        """Other processes that have inherited the lock, as far as this user may look."""
+        """Yield the other processes that inherited the lock and that this user may inspect."""
         for name in os.listdir("/proc"):  # noqa: PTH208 - names are all we want
             if name.isdecimal() and int(name) not in {self._pid, os.getpid()}:
                 with suppress(OSError):
@@ -192,7 +196,9 @@ class _Guard:
                         yield int(name)
 
     def _is_locked(self, pid: str, file: str) -> bool:
-        """raftd has the same file open, but has not locked it: proc(5), fdinfo."""
+        """Return whether descriptor `file` of the process holds the lock (fdinfo in proc(5)).
+
+        raftd has the same file open, but has not locked it."""
         with suppress(FileNotFoundError):  # it has just been closed
             path = os.readlink(f"/proc/{pid}/fd/{file}")  # noqa: PTH115
             if path.removesuffix(" (deleted)") == self._path:

@@ -1,4 +1,4 @@
-"""`main(argv)`: runs one command and returns its exit code. It reports errors as sentences."""
+"""The entry point of raftctl: runs one command, prints any error, and returns the exit status."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def root(ctx: click.Context) -> None:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return the exit code. Messages for people go to standard error."""
+    """Run one command and return its exit status. Error messages go to standard error."""
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
@@ -122,7 +122,7 @@ def _run(argv: Sequence[str] | None) -> int:
 
 
 def _told(error: Exception) -> int:
-    """Print one sentence about the error, and return the exit code for it."""
+    """Print a message for the error, and return the matching exit status."""
     match error:
         case Failure():
             return _fail(str(error), error.code, getattr(error, "__notes__", ()))
@@ -130,7 +130,7 @@ def _told(error: Exception) -> int:
             return _usage(error)
         case click.Abort():
             return ExitCode.INTERRUPTED
-        case OSError():  # from click, when it prints help, or if there are no files or memory left
+        case OSError():  # click failed to print help, or file descriptors or memory ran out
             _discard_output()
             return _say(f"cannot continue: {error.strerror or error}", ExitCode.FAILED)
     if os.environ.get("RAFTCTL_DEBUG"):
@@ -152,7 +152,7 @@ def _usage(error: click.UsageError) -> int:
 
 
 def _fail(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
-    """Print an error after all of standard output, with each note on a line of its own."""
+    """Flush standard output, then print an error with each note on its own line."""
     if sys.stdout is not None:
         sys.stdout.flush()
     return _say(sentence, code, notes)

@@ -1,4 +1,4 @@
-"""Completes names of members and keys in the shell. It is quick, and shows no errors."""
+"""Shell completion for members, keys and other names. It uses a short timeout and hides errors."""
 
 from __future__ import annotations
 
@@ -24,35 +24,35 @@ MAX_KEYS = 200
 def complete_members(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The members of the cluster, as the node of this host knows them."""
+    """Complete the names of the cluster members that the local node knows."""
     return _completed(ctx, start, _members)
 
 
 def complete_clients(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The clients of the etcd port."""
+    """Complete the names of the clients of the etcd port."""
     return _completed(ctx, start, _clients)
 
 
 def complete_keys(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The first keys that begin with `start`, each only up to its next "/"."""
+    """Complete the first MAX_KEYS keys that begin with `start`, each up to its next "/"."""
     return _completed(ctx, start, _keys)
 
 
 def complete_locks(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The locks that somebody has."""
+    """Complete the names of the locks that are currently held."""
     return _completed(ctx, start, _locks)
 
 
 def complete_files(
     _ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The shell itself completes the names of files."""
+    """Delegate the completion of file names to the shell."""
     from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
 
     return [CompletionItem(start, type="file")]
@@ -61,7 +61,7 @@ def complete_files(
 def complete_jobs(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The jobs that have run."""
+    """Complete the names of the jobs that have run."""
     return _completed(ctx, start, _jobs)
 
 
@@ -75,14 +75,14 @@ def complete_disks(
 def complete_recorded_units(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The units that have been elected, also those without an agent."""
+    """Complete the names of all units that were ever elected, including those without an agent."""
     return _completed(ctx, start, _recorded_units)
 
 
 def complete_services(
     _ctx: click.Context, _option: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The services of this host."""
+    """Complete the names of this host's systemd services."""
     from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
 
     from raftctl import services  # noqa: PLC0415 - the same
@@ -93,7 +93,7 @@ def complete_services(
 def complete_units(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
-    """The units that `raftctl units` shows."""
+    """Complete the names of the units that `raftctl units` shows."""
     return _completed(ctx, start, _units)
 
 
@@ -112,8 +112,10 @@ def _completed(
 
 
 def _can_offer(word: str, start: str) -> bool:
-    """Quoting does not protect every word. One that begins with "-" would be an option, shells
-    leave a first "~" or "=" to expand, and between backticks they remove a level of backslashes."""
+    """Return whether `word` is safe to offer as a completion of `start`.
+
+    Quoting does not protect every word. A leading "-" makes it an option, shells expand a leading
+    "~" or "=", and between backticks they remove one level of backslashes."""
     if not word.startswith(start) or not word.isprintable() or (not start and word[:1] in "-~="):
         return False
     return not re.search(r"[`\ufffd]|\\(?!\w)", word[len(start) :])
@@ -133,7 +135,7 @@ def _keys(session: Session, start: str) -> list[str]:
     parameters: dict[str, Any] = {
         "prefix": b2a_base64(start.encode(), newline=False).decode(),
         "limit": MAX_KEYS,
-        "stale": True,  # needs no quorum, and old keys do no harm here
+        "stale": True,  # needs no quorum, and outdated keys are harmless here
         "timeout_ms": session.timeout_ms,
     }
     items = session.call(f"{KV}.Range", parameters)["items"]
@@ -145,7 +147,7 @@ def _locks(session: Session, _start: str) -> list[str]:
     parameters = {"stale": True, "timeout_ms": session.timeout_ms}
     claims = session.call(f"{LEASES}.Locks", parameters)["claims"]
     names = (a2b_base64(each["lock"]).decode(errors="replace") for each in claims)
-    # Those of raftd itself are not for people, who see them in `raftctl units`.
+    # Hide raftd's internal locks; `raftctl units` shows them.
     return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
 
 
@@ -163,7 +165,7 @@ def _recorded_units(session: Session, start: str) -> list[str]:
 
 
 def _units(session: Session, _start: str) -> list[str]:
-    from raftctl.elect.survey import units  # noqa: PLC0415 - only then
+    from raftctl.elect.survey import units  # noqa: PLC0415 - rarely needed
 
     return [name.removesuffix(".service") for name in units(session, stale=True)]
 

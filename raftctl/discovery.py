@@ -1,4 +1,4 @@
-"""`find` returns the path of the daemon's socket, or says why no node can be asked."""
+"""Locates the socket of the local node, or explains why no node is available."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _ELSEWHERE = (
 
 
 def find(node: str | None, socket: str | None) -> str:
-    """The path of the daemon's socket. Raises Failure if there is none, or more than one."""
+    """Return the path of the daemon's socket. Raises Failure if there is none, or more than one."""
     if socket == "":
         raise Failure("--socket '': name the daemon's socket, or leave it out", ExitCode.USAGE)
     try:
@@ -36,8 +36,8 @@ def find(node: str | None, socket: str | None) -> str:
 
 
 def is_fresh() -> bool:
-    """Whether the host has only the trial configuration of the package, and has never used it."""
-    import hashlib  # noqa: PLC0415 - only if no node answers
+    """Return whether the host has only the package's trial configuration, and has never used it."""
+    import hashlib  # noqa: PLC0415 - only if no node responds
     from pathlib import Path  # noqa: PLC0415
 
     try:
@@ -51,8 +51,8 @@ def is_fresh() -> bool:
 
 
 def _nothing_runs(node: str | None) -> Failure:
-    """A Failure that explains why, if systemd knows it, or else says what to do."""
-    from raftctl import services  # noqa: PLC0415 - only then
+    """Return the Failure for a missing node, with systemd's explanation or with setup advice."""
+    from raftctl import services  # noqa: PLC0415 - rarely needed
 
     sentence = "No raftd node runs on this host"
     if node is not None:

@@ -1,4 +1,4 @@
-"""`fetch`: saves a snapshot of the daemon in a file (raftd.storage.backup), with a progress bar."""
+"""Downloads a snapshot from the daemon into a backup file (see raftd.storage.backup)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _WIDTH = 30
 
 
 def fetch(session: Session, path: Path, at: int | None) -> Backup:
-    """Save the newest snapshot, or the state after entry `at`. Leaves no file if it fails."""
+    """Save the latest snapshot, or the state after entry `at`. A failure leaves no file behind."""
     parameters = {} if at is None else {"at": at}
     replies = session.stream(f"{SNAPSHOTS}.Fetch", parameters)
     try:
@@ -63,7 +63,7 @@ class Bar:
 
 
 def rows(about: Backup) -> list[tuple[str, Any]]:
-    """The description of a backup for people."""
+    """Return the labels and values that describe a backup."""
     members = ", ".join(
         f"{name} at {url or 'no address'}" for name, url in sorted(about.members.items())
     )

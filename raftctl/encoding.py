@@ -1,7 +1,7 @@
 """Converts keys and values between the command line, the socket (base64) and JSON.
 
-A word on the command line is the bytes that the shell has passed, UTF-8 or not. With --base64, the
-words are base64, and so is everything that is read and printed.
+A command-line argument is taken as the bytes that the shell passed, whether or not they are UTF-8.
+With --base64, keys and values are base64 in arguments, input and output.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftctl.answers import Item
 
 MAX_INPUT_BYTES = MAX_MESSAGE_BYTES
-"""The limit for a value that is read. In base64, a larger one would be too large for any call."""
+"""The maximum size of a value read from a file or standard input. No call can carry more."""
 
 
 def wire(data: bytes) -> str:
@@ -28,7 +28,7 @@ def wire(data: bytes) -> str:
 
 
 def from_wire(text: str) -> bytes:
-    """Raises Failure if the daemon did not send base64."""
+    """Decode base64 received from the daemon. Raises Failure if it is invalid."""
     try:
         return a2b_base64(text, strict_mode=True)
     except (Error, TypeError, ValueError):
@@ -36,13 +36,13 @@ def from_wire(text: str) -> bytes:
 
 
 def argument(word: str, name: str, *, base64: bool) -> bytes:
-    """The bytes of one word of the command line. Raises click.UsageError."""
+    """Return the bytes of a command-line argument. Raises click.UsageError."""
     data = os.fsencode(word)
     return _decoded(data, name) if base64 else data
 
 
 def value(word: str | None, file: str | None, *, base64: bool) -> bytes:
-    """A value from the command line, from standard input ("-"), or from a file.
+    """Read a value from the command line, from standard input ("-"), or from a file.
 
     Raises click.UsageError, Failure.
     """
@@ -57,7 +57,7 @@ def _read(file: str) -> bytes:
         if file == "-":
             data = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1) if sys.stdin is not None else b""
         else:
-            with open(file, "rb") as stream:  # noqa: PTH123 - pathlib is not needed else
+            with open(file, "rb") as stream:  # noqa: PTH123 - avoids importing pathlib
                 data = stream.read(MAX_INPUT_BYTES + 1)
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None
@@ -74,7 +74,7 @@ def _decoded(data: bytes, name: str) -> bytes:
 
 
 def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:
-    """{name: text} if the bytes are UTF-8. Otherwise, and with `base64`, {name_base64: ...}."""
+    """Return {name: text} for UTF-8, or {name_base64: ...} for other bytes or with `base64`."""
     if not base64:
         try:
             return {name: data.decode()}
@@ -87,5 +87,5 @@ def item_json(item: Item, *, base64: bool, keys_only: bool = False) -> dict[str,
     key = fields("key", from_wire(item["key"]), base64=base64)
     rest = {} if keys_only else fields("value", from_wire(item["value"]), base64=base64)
     numbers = {name: item.get(name) for name in ("created", "modified", "version", "lease")}
-    numbers["revision"] = item["modified"]  # its first name, which scripts use
+    numbers["revision"] = item["modified"]  # the field's original name, which scripts use
     return {**key, **rest, **{name: number for name, number in numbers.items() if number}}

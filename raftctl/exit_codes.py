@@ -17,18 +17,18 @@ class ExitCode(enum.IntEnum):
     COMPARE_FAILED = 8
     OUTCOME_UNKNOWN = 9
     NOT_DUE = 123
-    """Not 1, with which Python ends if the installation is damaged. Then `once` must not say that a
-    job has run."""
+    """Not 1, because Python exits with 1 if the installation is broken. That must not be mistaken
+    for `once` reporting that the job has already run."""
     LOCK_TAKEN = 124
     LOCK_LOST = 125
     CANNOT_RUN = 126
     NO_COMMAND = 127
-    """These are for `lock` and `once`, which else end with the status of their command. timeout(1)
-    and shells use the same."""
+    """124 to 127 are for `lock` and `once`, which otherwise exit with the status of their command.
+    timeout(1) and shells use the same range."""
     INTERRUPTED = 130
-    """128 + SIGINT, as in shells. `log tail -f` ends with 0, because Ctrl-C is its normal end."""
+    """128 + SIGINT, as in shells. `log tail -f` exits with 0: Ctrl-C is how it normally ends."""
     CANNOT_TELL = 255
-    """systemd skips a service without a word if ExecCondition= ends with any other error."""
+    """systemd silently skips a service if ExecCondition= exits with any status from 1 to 254."""
 
 
 MEANINGS = {

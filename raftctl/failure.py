@@ -1,4 +1,4 @@
-"""Turns the errors of a call into one sentence for people and one exit code."""
+"""Converts the errors of a call into an error message and an exit status."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LOOK = "it may still be done: look before you try again"
 
 
 class Failure(Exception):
-    """raftctl prints this sentence to standard error and ends with `code`."""
+    """An error that raftctl prints to standard error before it exits with `code`."""
 
     def __init__(self, sentence: str, code: ExitCode = ExitCode.FAILED) -> None:
         super().__init__(sentence)
@@ -32,7 +32,9 @@ def refuse(sentence: str) -> NoReturn:
 
 
 def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:
-    """`changes`: the call changes something, so its outcome matters if it was sent."""
+    """Return the Failure for a call that got no valid response.
+
+    If the call `changes` state and was already sent, its outcome is unknown."""
     sentence, code = str(error), ExitCode.FAILED
     match error:
         case errors.NotAdmitted():
@@ -49,7 +51,7 @@ def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:
 
 
 def of_call_failed(error: CallFailed) -> Failure:
-    """For commands that use the client library, whose exceptions are sentences already."""
+    """Return the Failure for an exception of the client library, keeping its message."""
     if isinstance(error, errors.NoAnswer):
         return of_no_answer(error, changes=False)
     codes = (code for kind, code in _CODES.items() if isinstance(error, kind))
@@ -58,7 +60,7 @@ def of_call_failed(error: CallFailed) -> Failure:
 
 @contextmanager
 def making_sense() -> Iterator[None]:
-    """Raises Failure if the client library cannot use a reply."""
+    """Convert a reply that the client library cannot parse into a Failure."""
     try:
         yield
     except errors.ProtocolViolation as error:
@@ -66,7 +68,9 @@ def making_sense() -> Iterator[None]:
 
 
 def of_call_error(error: errors.CallError, method: str, *, changes: bool) -> Failure:
-    """If the call `changes` nothing, an unknown outcome only means that there is no quorum."""
+    """Return the Failure for an error response from the daemon.
+
+    If the call `changes` nothing, an unknown outcome is reported as a missing quorum."""
     name = error.name if changes else error.name.replace(".OutcomeUnknown", ".NoQuorum")
     sentence, code = _SENTENCES.get(name, (_unexpected, ExitCode.FAILED))
     hint = "; `raftctl status` shows who is missing" if error.name.endswith(".NoQuorum") else ""
@@ -84,7 +88,7 @@ class _Parameters:
         return self.error.parameters.get(name, "?")
 
     def bytes_of(self, name: str) -> str:
-        """A value in base64 as readable text, in quotes and not too long."""
+        """Return a base64 parameter as quoted, readable text, shortened if necessary."""
         from binascii import Error, a2b_base64  # noqa: PLC0415 - rarely needed
 
         try:
@@ -143,7 +147,7 @@ _COMMON: dict[str, _Entry] = {
     "Refused": (lambda p: f"refused: {p['reason']}", ExitCode.REFUSED),
     "NotPermitted": (lambda p: f"not permitted: {p['reason']}", ExitCode.NOT_PERMITTED),
 }
-"""Errors that several interfaces have."""
+"""Errors that several interfaces share."""
 _SENTENCES: dict[str, _Entry] = {
     **{f"{_KV}.{name}": entry for name, entry in _COMMON.items()},
     **{f"{_LEASES}.{name}": entry for name, entry in _COMMON.items()},

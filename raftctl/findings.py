@@ -1,4 +1,4 @@
-"""The daemon's findings: `of` takes them from a status, `lines` shows them to people."""
+"""Extracts the daemon's findings from a status, and formats them for display."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ WARNING, CRITICAL = "warning", "critical"
 
 
 def of(status: Status) -> list[Finding]:
-    """The worst come first. A daemon of raftd 0.1 has none, so its other fields are used."""
+    """Return the findings of a status, most severe first.
+
+    raftd 0.1 reports no findings, so they are derived from the other fields of its status."""
     if "findings" in status:
         return status["findings"]
     found, warnings = [], []
@@ -51,7 +53,7 @@ def make(
 
 
 def is_about_writing(finding: Finding) -> bool:
-    """Whether it says why the cluster cannot write."""
+    """Return whether the finding explains why the cluster cannot write."""
     return finding["code"] in {"no-quorum", "no-leader", "no-progress", "not-a-member"}
 
 
@@ -65,7 +67,7 @@ def look(finding: Finding) -> str:
 
 
 def lines(findings: Sequence[Finding], width: int, paint: Paint) -> list[str]:
-    """A paragraph for each. Commands are not wrapped, so that they can be copied."""
+    """Format each finding as a paragraph. Commands are not wrapped, so that they can be copied."""
     shown = []
     for each in findings:
         head = clean(f"{each['severity'].upper()} {each['code']} {each['subject']}")

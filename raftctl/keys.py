@@ -1,4 +1,4 @@
-"""`pages` and `below`: read all keys that begin with a prefix."""
+"""Reads all keys that begin with a prefix."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _NO_OPTIONS: Mapping[str, Any] = MappingProxyType({})
 def below(
     session: Session, prefix: str, options: Mapping[str, Any] = _NO_OPTIONS
 ) -> dict[str, str]:
-    """The keys that begin with `prefix`, without it, and their values. Raises Failure."""
+    """Return the keys under `prefix`, without the prefix, and their values. Raises Failure."""
     return {
         _text(item["key"]).removeprefix(prefix): _text(item["value"])
         for page in pages(session, prefix.encode(), options=options)
@@ -37,14 +37,15 @@ def pages(
     limit: int | None = None,
     options: Mapping[str, Any] = _NO_OPTIONS,
 ) -> Iterator[list[Item]]:
-    """Read one page after another, so that even a large range needs little memory. All show the
-    same revision. `options` are `stale` and `revision`."""
-    from raftd.client.paging import Keys  # noqa: PLC0415 - the typed calls take long to load
+    """Yield the keys under `prefix` page by page, so that a large range needs little memory.
+
+    All pages are read at the same revision. `options` may contain `stale` and `revision`."""
+    from raftd.client.paging import Keys  # noqa: PLC0415 - the typed calls are slow to import
 
     keys = Keys(prefix, limit=limit, **options)
     while (call := keys.next_call()) is not None:
         reply = session.call(call.method, call.within(session.seconds))
-        with making_sense():  # the first release names no revision
+        with making_sense():  # raftd 0.1 reports no revision
             items = keys.take(call.answer({"revision": 0} | reply))
         if items:
             yield reply["items"]

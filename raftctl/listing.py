@@ -1,4 +1,4 @@
-"""`show`: prints keys page by page, as a table or as JSON."""
+"""Prints keys page by page, as a table or as JSON."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _WITH_LEASES = (*_HEADS[:2], Column("LEASE", right=True), _HEADS[2])
 def show(
     session: Session, pages: Iterable[Sequence[Item]], *, keys_only: bool = False, base64: bool
 ) -> None:
-    """There is a column for leases if a key of the page has one. So a page may have a new head."""
+    """Print pages of keys.
+
+    A page has a LEASE column only if one of its keys has a lease. The table header is printed again
+    whenever the columns change."""
     printer = session.printer
     heads: Sequence[Column] = ()
     for page in pages:
@@ -42,7 +45,7 @@ def _heads(page: Sequence[Item]) -> Sequence[Column]:
 def _table(
     session: Session, page: Sequence[Item], heads: Sequence[Column], base64: bool
 ) -> list[str]:
-    """On a terminal, values are cut at the end of the line."""
+    """Format one page as a table. On a terminal, values are truncated to fit the line."""
     printer = session.printer
     rows = []
     for item in page:

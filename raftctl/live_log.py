@@ -1,8 +1,8 @@
-"""`log tail -f` on a terminal: each entry has one line, and its state changes there.
+"""`log tail -f` on a terminal: one line per entry, updated in place when its state changes.
 
-Only lines that are still on the screen can be changed. An entry that has scrolled away gets a new
-line when its state is final (applied or truncated). When the size of the terminal changes, lines
-move, so all of them count as scrolled away.
+Only lines that are still on the screen can be updated. An entry that has scrolled off gets a new
+line when its state is final (applied or truncated). Resizing the terminal moves lines, so all of
+them are then treated as scrolled off.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class LiveLog:
         self._printer.text("".join(self._drawn(entry) for entry in entries))
 
     def _rows(self) -> int:
-        """How many lines above the cursor can be changed."""
+        """Return the number of lines above the cursor that can be updated."""
         return max(0, self._size[1] - 1)
 
     def _drawn(self, entry: Entry) -> str:
@@ -60,5 +60,5 @@ class LiveLog:
 
 
 def _redrawn(line: str, rows_up: int) -> str:
-    """Go up, overwrite the line, and go back (ECMA-48: CUU, EL, CUD)."""
+    """Return escape codes that move up, overwrite a line, and return (ECMA-48: CUU, EL, CUD)."""
     return f"\x1b[{rows_up}A\r{line}\x1b[K\x1b[{rows_up}B\r"

@@ -1,7 +1,7 @@
-"""Formats log entries for people, one line each or one entry in full, and the files of the log.
+"""Formats log entries, as single lines or in full, and the segment files of the log.
 
-On a terminal with fewer than 100 columns, a mark shows the state, and the date has a line of its
-own. This leaves room to say what the entry does. Otherwise each line contains everything.
+On a terminal with fewer than 100 columns, a symbol shows the state and the date gets its own line.
+This leaves room for the entry's description. Otherwise each line contains all fields.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ class EntryLines:
         self._date = ""
 
     def prepare(self, entries: Sequence[Entry]) -> None:
-        """Make the columns wide enough."""
+        """Widen the columns to fit these entries."""
         for entry in entries:
             for number, text in enumerate(self._texts(entry)[:-1]):
                 longest = _LONGEST_WHO if number == 5 else 40
                 self._widths[number] = max(self._widths[number], min(columns(text), longest))
 
     def head(self) -> list[str]:
-        """The titles. If marks show the state, a legend comes first."""
+        """Return the header line, preceded by a legend if symbols show the state."""
         printer = self._printer
         texts = list(_TITLES)
         lines = []
@@ -54,7 +54,7 @@ class EntryLines:
         return [*lines, printer.paint(self._join(texts).rstrip(), "strong")]
 
     def date(self, entry: Entry) -> list[str]:
-        """A line with the date, if it has changed and the entry's own line does not contain it."""
+        """Return a date line if the date has changed and the entry's own line omits it."""
         date, has_date, time = units.moment(entry["time_ms"]).partition("T")
         date += f" ({'UTC' if time.endswith('Z') else time[8:]})"
         if not self._marks or not has_date or date == self._date:
@@ -63,7 +63,7 @@ class EntryLines:
         return [self._printer.paint(date, "faint")]
 
     def line(self, entry: Entry) -> str:
-        """One entry. On a terminal the line ends before the last column."""
+        """Format one entry. On a terminal, the line is truncated before the last column."""
         printer = self._printer
         text = self._join(self._texts(entry))
         if printer.terminal:
@@ -115,7 +115,7 @@ class EntryLines:
 
 
 def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> list[str]:
-    """All fields of an entry, without its payload."""
+    """Format all fields of an entry except its payload."""
     uid = entry.get("uid")
     who = units.who(uid, entry.get("node"))
     fields = [
@@ -132,7 +132,7 @@ def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> l
 
 
 def dump(data: bytes) -> Iterator[str]:
-    """Printable text as it is, and other bytes as in the output of hexdump -C, in 78 columns."""
+    """Yield printable text unchanged, or other data in the 78-column format of hexdump -C."""
     try:
         lines = data.decode().split("\n")
     except UnicodeDecodeError:
@@ -148,7 +148,7 @@ def dump(data: bytes) -> Iterator[str]:
 
 
 def held(info: LogInfo) -> str:
-    """ "has 1 to 7", or "is empty"."""
+    """Describe the range of the log for a message: "has 1 to 7" or "is empty"."""
     first, last = info["first_index"], info["last_index"]
     return f"has {first} to {last}" if first <= last else "is empty"
 

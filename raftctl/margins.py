@@ -1,9 +1,9 @@
-"""`Margins`: how long before `until` raftctl stops what must not outlive its lock.
+"""Safety margins: how long before a lease expires (`until`) raftctl stops the programs it protects.
 
     |◀──────────────────────── ttl_s ────────────────────────▶|
     keep-alive sent              SIGTERM ◀─ stop_s ─▶ SIGKILL  until
 
-The defaults are 15 s and 4 s. With a shorter TTL, all times shrink in proportion. With a fence,
+The defaults are 15 s and 4 s. With a shorter TTL, all times shrink in proportion. With fencing,
 SIGKILL comes 10 s before `until`, so that the watchdog can reset the host in between. Floating
 addresses need no time to stop, so a set of only addresses is removed one tick before `until`.
 """
@@ -22,14 +22,15 @@ FENCE_S = 10.0
 
 
 class Margins(NamedTuple):
-    """The times of one lease."""
+    """The timing of one lease, in seconds."""
 
     ttl_s: float = SESSION_TTL_S
     stop_s: float | None = None
-    """The time that a program needs to stop. None: four ticks."""
+    """The time that a program needs to stop. None means four ticks."""
     fences: bool = False
     only_addresses: bool = False
-    """This follows the set, so it can change while the other fields belong to one lease."""
+    """Whether the set consists only of floating addresses. Unlike the other fields, this can change
+    during a lease, because it depends on the current set."""
 
     @property
     def stops_at_once(self) -> bool:
@@ -43,13 +44,15 @@ class Margins(NamedTuple):
 
     @property
     def kill_s(self) -> float:
-        """The program gets SIGKILL so long before `until`."""
+        """How long before `until` the program receives SIGKILL."""
         return FENCE_S if self.fences else self.tick_s
 
     @property
     def term_s(self) -> float:
-        """It is asked to stop (SIGTERM, `systemctl stop`) so long before `until`. This is the
-        session's `reserve`. Even a program that stops at once gets two ticks: asking takes time."""
+        """How long before `until` the program is asked to stop (SIGTERM, `systemctl stop`).
+
+        This is the session's `reserve`. Even a program that stops immediately gets two ticks,
+        because the request itself takes time."""
         if self.stops_at_once:
             return self.kill_s
         stop_s = 4 * self.tick_s if self.stop_s is None else self.stop_s
@@ -57,7 +60,7 @@ class Margins(NamedTuple):
 
     @property
     def stop_time_s(self) -> float:
-        """What a program gets to stop if its lease is not in danger: a tick more."""
+        """The time a program has to stop when its lease is not at risk: one tick longer."""
         return self.term_s - self.kill_s + self.tick_s
 
 

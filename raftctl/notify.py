@@ -1,4 +1,4 @@
-"""`notify`: tells systemd how a service is, for programs that must start fast."""
+"""A minimal sd_notify(3) client for programs that must start quickly."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import socket
 
 
 def notify(message: str, timeout_s: float | None = None) -> None:
-    """Does nothing if no service manager listens. Raises OSError. See sd_notify(3)."""
+    """Send a notification to the service manager, if there is one. Raises OSError."""
     if address := os.environ.get("NOTIFY_SOCKET"):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             path = f"\0{address[1:]}" if address[0] == "@" else address

@@ -1,7 +1,7 @@
-"""The global options, which every command of raftctl has, and the format of the help.
+"""The global options that every raftctl command accepts, and the layout of the help.
 
-`Command` and `Group` take the global options before and after the command's name. If an option is
-given twice, the last one counts.
+`Command` and `Group` accept the global options both before and after the command's name. If an
+option is given twice, the last value wins.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _seconds(text: str) -> float:
         seconds = float(text)  # also 1e-3
     except ValueError:
         seconds = quantities.duration_s(text)  # click reports its ValueError
-    if not 0.001 <= seconds <= 86400:  # written so that it also refuses NaN
+    if not 0.001 <= seconds <= 86400:  # this form also rejects NaN
         raise click.BadParameter(f"{text!r} is not a duration from 1ms to 1d.")
     return seconds
 
@@ -85,7 +85,7 @@ def _global_options() -> list[click.Option]:
 
 
 class _WithGlobalOptions(click.Command):
-    """`examples` are command lines, shown at the end of the help."""
+    """A command with the global options. `examples` and `notes` are shown after the options."""
 
     def __init__(self, *args: Any, examples: str = "", notes: str = "", **kwargs: Any) -> None:
         kwargs["context_settings"] = SETTINGS | kwargs.get("context_settings", {})
@@ -120,12 +120,14 @@ class _WithGlobalOptions(click.Command):
 
 
 class Command(_WithGlobalOptions):
-    """A command that does something."""
+    """A raftctl command without subcommands."""
 
 
 class Runner(Command):
-    """A command with the arguments NAME COMMAND.... All that follows the first word of COMMAND
-    belongs to it, also options, with or without "--"."""
+    """A command with the arguments NAME COMMAND...
+
+    Everything after the first word of COMMAND belongs to COMMAND, including options, with or
+    without "--"."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:  # the shell completes a word
@@ -143,7 +145,7 @@ class Runner(Command):
         return super().parse_args(ctx, args)
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
-        """The options at the beginning, and the rest."""
+        """Split `args` into the leading options and the rest."""
         parameters = self.get_params(ctx)
         only_options = click.Command(
             self.name,
@@ -212,7 +214,7 @@ class Group(_WithGlobalOptions, click.Group):
 
 
 def exactly_one(**given: object) -> str:
-    """The name of the only argument that is not None or False. Raises click.UsageError."""
+    """Return the name of the only argument that is not None or False. Raises click.UsageError."""
     names = [name for name, value in given.items() if value is not None and value is not False]
     if len(names) != 1:
         ways = " or ".join(_spelled(name) for name in given)

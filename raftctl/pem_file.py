@@ -1,4 +1,4 @@
-"""`read`: the certificates or revocation lists in a file that is given on the command line."""
+"""Reads certificates or revocation lists from a PEM file named on the command line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads and writes small files, for the agent and the fence keeper. Unreadable ones are empty."""
+"""Small-file helpers for the agent and the watchdog daemon. An unreadable file reads as empty."""
 
 # ruff: noqa: PTH108, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
 
@@ -12,7 +12,7 @@ DRBD_MAJOR = 147
 
 
 def overwrite(path: str, data: bytes) -> None:
-    """In place, so that the file is never empty in between. Raises OSError."""
+    """Overwrite a file in place, so that it is never empty in between. Raises OSError."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
     try:
         os.ftruncate(file, os.write(file, data))
@@ -21,7 +21,7 @@ def overwrite(path: str, data: bytes) -> None:
 
 
 def remove(path: str) -> None:
-    """Raises OSError, unless there is no such file."""
+    """Remove a file if it exists. Raises OSError."""
     with suppress(FileNotFoundError):
         os.unlink(path)
 

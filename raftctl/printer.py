@@ -1,4 +1,4 @@
-"""`Printer`: writes to standard output, as suits a terminal, a pipe or a file."""
+"""Writes to standard output in a form that suits a terminal, a pipe or a file."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ UNLIMITED = sys.maxsize
 
 
 class Symbols(NamedTuple):
-    """Marks for the states of entries, in characters that the terminal can show."""
+    """The ellipsis and the symbols for entry states, in characters that the terminal can show."""
 
     ellipsis: str
     uncommitted: str
@@ -36,9 +36,9 @@ _ASCII = Symbols("...", "?", "+", "*", "x")
 class Printer:
     """Writes text, JSON or bytes to standard output. Raises ReaderGone, Failure.
 
-    `terminal`: a person reads the output as it appears. `can_redraw`: lines can be changed after
-    they were written. Colours need a terminal that is not dumb, and no NO_COLOR
-    (https://no-color.org).
+    `terminal` is true if the output is a terminal, and `can_redraw` if lines can also be changed
+    after they were written. Colors require a terminal that is not dumb, and an unset or empty
+    NO_COLOR (https://no-color.org).
     """
 
     def __init__(self) -> None:
@@ -50,17 +50,17 @@ class Printer:
         self.symbols = _UNICODE if self._is_unicode() else _ASCII
 
     def _is_unicode(self) -> bool:
-        if sys.stdout is None or os.environ.get("TERM") == "linux":  # its font has few marks
+        if sys.stdout is None or os.environ.get("TERM") == "linux":  # its font lacks the symbols
             return False
         return sys.stdout.encoding.lower().replace("-", "") == "utf8"
 
     @property
     def columns(self) -> int:
-        """A pipe or a file has no right margin: programs expect one row on each line."""
+        """The output width. It is unlimited for a pipe or file: programs expect a row per line."""
         return self.size()[0] if self.terminal else UNLIMITED
 
     def size(self) -> tuple[int, int]:
-        """The present number of columns and rows."""
+        """Return the current number of columns and rows."""
         if self.terminal:
             try:
                 columns, rows = os.get_terminal_size(sys.stdout.fileno())
@@ -72,7 +72,7 @@ class Printer:
         return (int(given) if given.isdecimal() and int(given) else _COLUMNS_ELSEWHERE), 24
 
     def paint(self, text: str, look: str) -> str:
-        """`text` in one of the looks, if there are colours: good, bad, strong, faint, struck."""
+        """Style `text` if colors are enabled. `look` is good, bad, strong, faint or struck."""
         return f"\x1b[{_LOOKS[look]}m{text}\x1b[0m" if self.colours and look else text
 
     def lines(self, lines: Iterable[str]) -> None:
@@ -98,9 +98,9 @@ class Printer:
         _guarded(write)
 
     def end_with_reader(self) -> None:
-        """From now on, end the process with 0 when the reader of a pipe closes it.
+        """Make the process exit with status 0 as soon as the reader closes the output pipe.
 
-        While there is nothing to print, the process would not notice. tail(1) does the same.
+        Otherwise the process would not notice while it has nothing to print. tail(1) does the same.
         """
         try:
             number = sys.stdout.fileno()

@@ -1,6 +1,6 @@
-"""Why no node has a socket on this host: what systemd knows about the units raftd@NAME.
+"""Queries systemd about units, mainly to explain why no raftd@NAME node has a socket on this host.
 
-It is quick, and reports nothing if there is no systemd or if it does not answer.
+Queries have a short timeout, and return nothing if systemd is absent or does not respond.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import subprocess
 from raftctl.text import clean, cut
 
 PATIENCE_S = 1.0
-"""The time limit for each command."""
+"""The timeout for each systemctl or journalctl call."""
 _LONGEST = 160
 _DIRECTORY = "/etc/raftd"
 _FINDINGS = {
@@ -19,12 +19,13 @@ _FINDINGS = {
     "activating": "{unit} is starting: `journalctl -u {unit}` shows how far it is",
     "inactive": "{unit} is stopped: `systemctl start {unit}` starts it",
 }
-"""Sentences for the states of a unit, the worst first."""
+"""The message for each state of a unit, most severe first."""
 
 
 def finding(node: str | None) -> tuple[str, str] | None:
-    """What is wrong with the unit of `node`, or of any node, and what to do. The second text is the
-    last log line of a unit that has failed."""
+    """Describe what is wrong with the unit of `node`, or of any node, and what to do about it.
+
+    The second string is the unit's last log line if the unit has failed, and empty otherwise."""
     # --all includes stopped units, but only those that systemd has loaded. Others must be named.
     known = [f"raftd@{file.removesuffix('.toml')}.service" for file in _configurations()]
     properties = "--property=Id,ActiveState,SubState"
@@ -44,19 +45,19 @@ def finding(node: str | None) -> tuple[str, str] | None:
 
 
 def state(unit: str, name: str = "ActiveState") -> str:
-    """One property of a unit."""
+    """Return one property of a unit."""
     return _said("systemctl", "show", "--value", f"--property={name}", "--", unit).strip()
 
 
 def names(start: str) -> list[str]:
-    """The names of all services that begin with `start`, without templates."""
+    """Return the names of all services that begin with `start`, excluding templates."""
     shown = _said("systemctl", "list-unit-files", "--no-legend", "--plain", f"{start}*.service")
     units = [line.split()[0] for line in shown.splitlines() if line.strip()]
     return [unit for unit in units if not unit.endswith("@.service")]
 
 
 def _configurations() -> list[str]:
-    """The files of the nodes that `raftd init` has set up."""
+    """Return the names of the node configuration files on this host."""
     try:
         return [name for name in sorted(os.listdir(_DIRECTORY)) if name.endswith(".toml")]  # noqa: PTH208
     except OSError:
@@ -70,7 +71,7 @@ def last_line(unit: str) -> str:
 
 
 def last_errors(unit: str) -> list[str]:
-    """What the processes of a unit that has failed on this host logged last. Needs permission."""
+    """Return the last log lines of a unit that has failed on this host. Needs journal access."""
     if state(unit) != "failed" or not (run := state(unit, "InvocationID")):
         return []
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")

@@ -1,4 +1,4 @@
-"""`Session`: which daemon one call of raftctl uses, how long it waits, and how it prints."""
+"""The state of one raftctl invocation: its daemon connection, timeout and output format."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ DEFAULT_TIMEOUT = 5.0
 
 
 class Session:
-    """The global options fill it, and the commands use it.
+    """Holds the global options and the connection for the commands.
 
-    Everything that calls the daemon raises only Failure.
+    Methods that call the daemon raise only Failure.
     """
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Session:
         self.socket: str | None = None
         self.output = "table"
         self.timeout: float | None = None
-        """seconds, if the user has set it"""
+        """The value of --timeout in seconds, or None if the option was not given."""
         self.printer = Printer()
         self._connection: BlockingConnection | None = None
 
@@ -39,13 +39,15 @@ class Session:
 
     @property
     def timeout_ms(self) -> int:
-        """The time limit for the daemon."""
+        """The timeout to pass to the daemon."""
         return daemon_timeout_ms(self.seconds)
 
     def call(
         self, method: str, parameters: Mapping[str, Any] | None = None, *, changes: bool = False
     ) -> dict[str, Any]:
-        """Return the reply to one call. `changes`: without a reply, the outcome is unknown."""
+        """Return the reply to one call.
+
+        Set `changes` if the call modifies state: a missing reply then means an unknown outcome."""
         connection = self._connected()
         try:
             return connection.call(method, parameters)
@@ -67,7 +69,7 @@ class Session:
             raise failure.of_no_answer(error, changes=False) from error
 
     def close(self) -> None:
-        """The next call connects again."""
+        """Close the connection. The next call reconnects."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None

@@ -1,6 +1,6 @@
-"""`register`: replaces click's completion for bash and fish, so that a key arrives as one word.
+"""Replaces click's completion for bash and fish, so that a completed key is a single word.
 
-Other users choose the keys. zsh and fish quote what they insert, but bash inserts it as it is.
+Keys are chosen by other users. zsh and fish quote what they insert, but bash inserts it verbatim.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ _SPECIAL = re.compile(r"[^\w%+,./\x80-\U0010ffff-]")
 _SPECIAL_IN = {"'": re.compile("'"), '"': re.compile(r'["$`\\!]')}
 _HARMLESS = re.compile(r"[\w%+,./:=@-]*")
 _CLOSED = re.compile(r"""(?:[^'"\\]|\\.|'[^']*'|"(?:[^"\\]|\\.)*")*""", re.DOTALL)
-"""A line up to the quote or backslash that is still open at its end."""
+"""Matches a line up to the quote or backslash that is still open at its end."""
 
 
 class _Bash(BashComplete):
-    """bash replaces only the end of a word: what follows an open quote, ":" or "=". So each answer
-    is that end as it was typed, and the quoted rest of the word."""
+    """Completion for bash that quotes what it inserts.
+
+    bash replaces only the end of a word: the part after an open quote, ":" or "=". Each completion
+    is therefore that part as it was typed, followed by the quoted rest of the word."""
 
     source_template = """\
 %(complete_func)s() {
@@ -73,7 +75,7 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
 
 
 class _Fish(FishComplete):
-    """click's script cuts a word at its first comma."""
+    """Completion for fish that keeps commas. click's script truncates a word at the first one."""
 
     source_template = """\
 function %(complete_func)s

@@ -35,12 +35,12 @@ _HABITS = {
     "members rm": "members remove",
     "snapshot ls": "snapshot list",
 }
-"""Words of etcdctl, consul, patronictl and shells, with our commands for them. In a group, only its
-own commands are suggested."""
+"""Maps commands of etcdctl, consul, patronictl and shells to their raftctl equivalents. Within a
+command group, only that group's commands are suggested."""
 
 
 def no_command(path: str, name: str, commands: Sequence[str]) -> str:
-    """The message that `path`, such as "raftctl kv", has no command `name`, with a suggestion."""
+    """Return the error for an unknown command of `path` (e.g. "raftctl kv"), with a suggestion."""
     program, _, group = path.partition(" ")
     begun = [command for command in commands if command.startswith(name)]
     meant = _HABITS.get(f"{group} {name}".strip()) or _HABITS.get(name, "")
@@ -52,7 +52,9 @@ def no_command(path: str, name: str, commands: Sequence[str]) -> str:
 
 
 def no_option(name: str, options: Sequence[str]) -> str:
-    """The same for an option. It ignores dashes; otherwise --ttl would look like --output."""
+    """Return the error for an unknown option, with a suggestion.
+
+    Leading dashes are ignored in the comparison; otherwise --ttl would resemble --output."""
     bare = {option.lstrip("-"): option for option in options}
     close = get_close_matches(name.lstrip("-"), bare, n=1)
     return f"There is no option '{name}'{_hint(bare[close[0]] if close else '')}"

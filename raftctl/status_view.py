@@ -1,8 +1,7 @@
-"""`raftctl status` for people: first the cluster, then the members.
+"""Formats `raftctl status`: a summary of the cluster, followed by its members.
 
-With 80 columns, the members are in two tables (how they follow, what they store). On a wider
-terminal they are in one. In a cluster that was restored from a backup, indexes have 14 digits; then
-80 columns need three tables.
+At 80 columns, the members take two tables (replication and storage). On a wider terminal they take
+one. In a cluster restored from a backup, indexes have 14 digits, and 80 columns need three tables.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ def lines(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
 
 
 def leader(status: Status, now_ms: int) -> str:
-    """Who leads, in which term, since when."""
+    """Describe the leader, its term, and when it was elected."""
     name = status.get("leader")
     if name is None:
         return f"none known to {status['node']}, in term {status['term']}"
@@ -60,7 +59,7 @@ def leader(status: Status, now_ms: int) -> str:
 
 
 def contact(member: Member, asked: str) -> Cell:
-    """Whether the member answers, or when it last did."""
+    """Return a cell that shows whether the member responds, and when it last did."""
     if member["name"] == asked:
         return Cell("this node")
     age = member.get("last_contact_ms")
@@ -142,7 +141,7 @@ def _members(status: Status, width: int, paint: Paint) -> list[str]:
 
 
 def _joined(names: Sequence[Cell], *parts: _Table) -> _Table:
-    """One table with the columns of all parts, after a column with the names of the members."""
+    """Join the columns of all parts into one table, with the member names in the first column."""
     heads = [_MEMBER, *(head for part, _ in parts for head in part)]
     rows = zip(names, *(rows for _, rows in parts), strict=True)
     return heads, [[name, *(cell for row in others for cell in row)] for name, *others in rows]
@@ -181,7 +180,7 @@ def _process(member: Member) -> Row:
 
 
 def span(first: int, last: int) -> str:
-    """A range of log indexes, or "empty" if it ends before it starts."""
+    """Format a range of log indexes, or return "empty" if it ends before it starts."""
     return f"{first}-{last}" if first <= last else "empty"
 
 
@@ -193,7 +192,7 @@ def _problems(status: Status, width: int, paint: Paint) -> list[str]:
     problems = [
         (clean(each["subject"]), Cell(each["cause"], findings.look(each)))
         for each in findings.of(status)
-        if not findings.is_about_writing(each)  # the first line has that
+        if not findings.is_about_writing(each)  # already shown in the first line
     ]
     if not problems:
         return []

@@ -1,6 +1,6 @@
-"""`examine`: findings about a node of this host that does not answer.
+"""Diagnoses a node on this host that does not respond.
 
-The daemon's own tools, `raftd check-config` and `raftd inspect`, judge its files.
+The node's files are checked with the daemon's own tools, `raftd check-config` and `raftd inspect`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ _FULL_BYTES = 16 << 20
 
 
 def configurations(session: Session) -> list[Path]:
-    """The files of the nodes that the command line can mean. A socket names none."""
+    """Return the configuration files of the nodes that the command line can refer to.
+
+    The list is empty if a socket was specified, because a socket does not identify a file."""
     if session.socket or (not session.node and os.environ.get(VARIABLE)):
         return []
     own = Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "raftd")  # noqa: PTH111 - it never raises
@@ -43,7 +45,9 @@ def configurations(session: Session) -> list[Path]:
 
 
 def examine(file: Path, failure: Failure) -> Iterator[Finding]:
-    """`failure` is how the call of the node has ended. Causes come before their effects."""
+    """Yield findings about the node that `file` configures, with causes before their effects.
+
+    `failure` is the error from the attempt to call the node."""
     name, file = file.stem, file.absolute()
     unit = f"raftd@{name}"
     state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
@@ -51,7 +55,7 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
         cause = f"its process exists, but is frozen, overloaded or waits for its disk: {failure}"
         yield make("node-silent", CRITICAL, name, cause, f"systemctl restart {quote(unit)}")
         return
-    # Reading the data locks them, and would make a start fail.
+    # Reading the data directory locks it, which would make a concurrent start fail.
     yield from _files(name, file, reads_data=state not in {"activating", "deactivating"})
     if state == "inactive":
         cause, command = f"{unit} is stopped", f"systemctl start {quote(unit)}"
@@ -108,7 +112,7 @@ def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
 
 
 def _raftd(command: str, path: Path) -> tuple[int, str, str]:
-    """Its exit status, its output, and its errors in one line."""
+    """Run `raftd COMMAND PATH`. Return its exit status, its output, and its errors as one line."""
     places = (Path(sys.argv[0]).absolute().parent, os.environ.get("PATH", os.defpath), "/usr/sbin")
     program = shutil.which("raftd", path=os.pathsep.join(map(str, places))) or "raftd"
     done = subprocess.run(  # noqa: S603 - our own

@@ -1,6 +1,6 @@
-"""Plain tables. If a table is too wide, each field has a line of its own.
+"""Plain-text tables. If a table is too wide, each field is printed on its own line.
 
-There is no table library, because importing one takes as long as a whole call of raftctl.
+No table library is used, because importing one takes as long as a whole raftctl call.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Column(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """One value. `look` is for `Printer.paint`, and only repeats what the text says."""
+    """One value. `look` is a style for `Printer.paint`; the text must be clear without it."""
 
     text: str
     look: str = ""
@@ -30,7 +30,7 @@ Row = Sequence[Cell]
 
 
 def render(heads: Sequence[Column], rows: Sequence[Row], width: int, paint: Paint) -> list[str]:
-    """The lines of a table, or one line for each field if the table is wider than `width`."""
+    """Return the lines of a table, or one line per field if the table is wider than `width`."""
     rows = [[Cell(clean(cell.text), cell.look) for cell in row] for row in rows]
     if not fits(heads, rows, width):
         return _records(heads, rows, paint)
@@ -44,7 +44,7 @@ def fits(heads: Sequence[Column], rows: Sequence[Row], width: int) -> bool:
 
 
 def fields(pairs: Sequence[tuple[str, Cell]], width: int, paint: Paint) -> list[str]:
-    """One line for each field, "Title  text". The text is wrapped at `width`."""
+    """Format each field as "Title  text", with the text wrapped at `width`."""
     indent = max(columns(title) for title, _ in pairs) + len(_GAP)
     lines = []
     for title, cell in pairs:
@@ -56,7 +56,7 @@ def fields(pairs: Sequence[tuple[str, Cell]], width: int, paint: Paint) -> list[
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """Clean text in lines of at most `width` columns. Words that are too long are broken."""
+    """Wrap clean text at `width` columns, breaking words that are too long."""
     if columns(text) <= width:
         return [text]
     lines = [""]

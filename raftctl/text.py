@@ -1,4 +1,4 @@
-"""Makes text from elsewhere safe for a terminal, and measures its width.
+"""Makes untrusted text safe for a terminal, and measures its width.
 
 Unprintable characters are those of `str.isprintable`: control characters, but also bidirectional
 overrides, invisible characters and lone surrogates. Any of them can make a line look different.
@@ -8,28 +8,28 @@ from __future__ import annotations
 
 
 def clean(text: str) -> str:
-    """`text` on one line, with unprintable characters as escapes."""
+    """Return `text` as one line, with unprintable characters escaped."""
     if text.isprintable():
         return text
     return "".join(char if char.isprintable() else _escape(char) for char in text)
 
 
 def readable(data: bytes) -> str:
-    """Bytes for people: valid UTF-8 as it is, other bytes as \\xNN, and backslashes doubled.
+    """Return bytes as text: valid UTF-8 unchanged, other bytes as \\xNN, and backslashes doubled.
 
-    Different bytes give different text.
+    Different bytes always give different text.
     """
     return clean(data.decode("utf-8", "surrogateescape").replace("\\", "\\\\"))
 
 
 def document(data: bytes) -> str:
-    """Bytes for a terminal: line ends and tabs stay, and all else is as in `clean`."""
+    """Decode bytes and escape them like `clean`, but keep line breaks and tabs."""
     text = data.decode("utf-8", "surrogateescape").replace("\r\n", "\n")
     return "\n".join("\t".join(map(clean, line.split("\t"))) for line in text.split("\n"))
 
 
 def columns(text: str) -> int:
-    """The width of clean text on a terminal."""
+    """Return the width of clean text in terminal columns."""
     if text.isascii():
         return len(text)
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
@@ -40,7 +40,7 @@ def columns(text: str) -> int:
 
 
 def cut(text: str, width: int, ellipsis: str) -> str:
-    """Clean text, cut to at most `width` columns. `ellipsis` replaces what is cut."""
+    """Truncate clean text to at most `width` columns. `ellipsis` marks the truncation."""
     if columns(text) <= width:
         return text
     room = width - columns(ellipsis)

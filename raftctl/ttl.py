@@ -1,4 +1,4 @@
-"""`kv put --ttl`: sets a key that is deleted after some time. It belongs to a lease of its own."""
+"""Parses TTLs, and implements `kv put --ttl`, which attaches the key to a lease of its own."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MOST = 3650 * _UNITS["d"]
 
 
 def seconds(text: str, least: int = 1) -> int:
-    """A duration, rounded up to whole seconds. Raises click.BadParameter."""
+    """Parse a duration, and round it up to whole seconds. Raises click.BadParameter."""
     try:
         found = math.ceil(quantities.duration_s(text))
     except ValueError as error:
@@ -36,18 +36,18 @@ def seconds(text: str, least: int = 1) -> int:
 
 
 def seconds_or_0(text: str) -> int:
-    """Raises click.BadParameter."""
+    """Parse a duration like `seconds`, but also accept 0. Raises click.BadParameter."""
     return seconds(text, least=0)
 
 
 def text(seconds: int) -> str:
-    """As `seconds` reads it, in the largest unit that fits: 20h."""
+    """Format a duration in the largest unit that divides it, such as 20h. `seconds` parses it."""
     units = reversed(_UNITS.items())
     return next(f"{seconds // size}{unit}" for unit, size in units if seconds % size == 0)
 
 
 def complete(_ctx: click.Context, _option: click.Parameter, start: str) -> list[CompletionItem]:
-    """The units, after a number."""
+    """Complete a number with the units of time."""
     from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
 
     return [CompletionItem(start + unit) for unit in _UNITS if start.isdecimal() and unit != "m"]
@@ -59,8 +59,9 @@ def put(
     parameters: Mapping[str, Any],
     ttl: int,
 ) -> tuple[dict[str, Any], dict[str, int], str]:
-    """`write` makes the call. Returns its answer, and until when the key exists, as JSON and in
-    words."""
+    """Grant a lease of `ttl` seconds, and call `write` to store the key with that lease.
+
+    Return the response of `write`, and the key's expiry time as JSON fields and as text."""
     timeout = {"timeout_ms": session.timeout_ms}
     held = session.call(f"{LEASES}.Grant", {"ttl_ms": ttl * 1000} | timeout)
     lease = {"lease": held["lease"]}
@@ -68,7 +69,7 @@ def put(
         answer = write({**parameters, **lease})
     except Failure as error:
         if error.code != ExitCode.OUTCOME_UNKNOWN:
-            with suppress(Failure):  # then it ends in time
+            with suppress(Failure):  # the lease then expires on its own
                 session.call(f"{LEASES}.Revoke", lease | timeout)
         raise
     left = held["until_ms"] / 1000 - time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -1,6 +1,6 @@
-"""`read`: the parameters of io.raftd.KV.Txn from a JSON file that a person has written.
+"""Reads and validates the parameters of io.raftd.KV.Txn from a user's JSON file.
 
-The daemon checks them too, but Varlink's InvalidParameter has no room to say what is wrong.
+The daemon also validates them, but Varlink's InvalidParameter error cannot explain what is wrong.
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ class _Wrong(Exception):
 
 
 def read(file: str, *, base64: bool) -> dict[str, Any]:
-    """Keys and values, which are text if not `base64`, become base64. Raises Failure."""
+    """Return the transaction in `file`, with keys and values in base64. Raises Failure.
+
+    In the file, keys and values are text unless `base64` is set."""
     data = encoding.value(None, file, base64=False)
     try:
         # An object becomes a tuple of pairs, because a dict would hide a repeated field.
@@ -90,7 +92,7 @@ class _Reader:
         return found
 
     def _fields(self, given: object, where: str, known: tuple[str, ...]) -> dict[str, Any]:
-        """Leaves out null and false, which mean the same as no field."""
+        """Validate the fields of an object. Drop null and false, which equal an absent field."""
         if not isinstance(given, tuple):
             raise _Wrong(where, f"is {_shown(given)}; write an object in braces")
         found: dict[str, Any] = {}

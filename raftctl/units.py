@@ -1,4 +1,4 @@
-"""Formats numbers for people: sizes, durations, times, users."""
+"""Formats sizes, durations, times and users for display."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _YEAR_9999_MS = 253_370_764_800_000
 
 
 def moment(unix_ms: int, *, precise: bool = False) -> str:
-    """Local time with its offset from UTC, ISO 8601; with milliseconds if `precise`."""
+    """Format a time as local ISO 8601 with its UTC offset, and with milliseconds if `precise`."""
     if not 0 <= unix_ms < _YEAR_9999_MS:
         return f"{unix_ms} ms"
     local = time.localtime(unix_ms // 1000)
@@ -24,11 +24,11 @@ def moment(unix_ms: int, *, precise: bool = False) -> str:
 
 
 REMOTE_UID = 2**32 - 1
-"""Of all remote clients. No user has it."""
+"""The uid recorded for all remote clients. No local user has it."""
 
 
 def who(uid: int | None, node: str | None, client: str | None = None) -> str:
-    """Who made a call, and on which node: "alice@node1". Shows the uid if it has no name here."""
+    """Format a caller and its node as "alice@node1". Use the uid if it has no name on this host."""
     user = "" if uid is None or uid < 0 else _user(uid)  # -1: the writer is unknown
     if uid == REMOTE_UID:
         user = f"client:{client}" if client else "client"

@@ -1,10 +1,10 @@
-"""Floating addresses: the program behind the service raftd-address@192.0.2.10-24.
+"""Floating addresses (virtual IPs): the program behind the service raftd-address@192.0.2.10-24.
 
-`main` gives the address to this host and keeps it there. `name` reads the name of the service,
-`interface` chooses the network interface, `kernel` changes addresses, `neighbours` tells other
-hosts where the address is, `deadline` reads until when this host may have it, and `keeper` decides
-when to do what.
+`main` assigns the address to this host and maintains it. `name` parses the service name,
+`interface` chooses the network interface, `kernel` adds and removes addresses, `neighbours`
+announces the address to other hosts, `deadline` reads how long this host may keep it, and `keeper`
+schedules these actions.
 
-It starts within the time that clients wait for the address. So it needs only a few modules of the
+The program's startup time is part of the failover time, so it imports only a few modules of the
 standard library.
 """

@@ -1,4 +1,4 @@
-"""`deadline(name)`: the time at which this host must give up an address, as its agent reports it.
+"""Reads the time at which this host must give up an address, as its agent reports it.
 
 Another host can get the address when this host's lease expires. The agent normally stops the
 address before then, but a frozen or killed agent cannot. The address's own process therefore
@@ -12,8 +12,8 @@ import os
 
 DIRECTORY = "/run/raftd-elect"
 LEAD_TICKS = 0.5
-"""The address is removed this long before the lease expires. The agent acts at least one tick
-before the expiry, so it always decides first if it works."""
+"""The address is removed this many ticks before the lease expires. The agent acts at least one tick
+before the expiry, so a working agent always acts first."""
 
 
 def deadline(name: str) -> float:

@@ -1,4 +1,4 @@
-"""`choose(wanted, kernel)`: the interface for an address, and the prefix length to add it with."""
+"""Chooses the interface for a floating address, and the prefix length to add it with."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ class Place(NamedTuple):
     ip: Address
     interface: int
     length: int
-    """Usually /32 or /128. Then the host's own address stays the one for connections that the host
-    opens. And if either of them is removed, the kernel does not remove the other, as it does with
-    IPv4 addresses in the same network (promote_secondaries)."""
+    """The prefix length, usually 32 or 128. With that length, outgoing connections keep the host's
+    own address as their source. Removing either address also leaves the other in place, which is
+    not so for IPv4 addresses in the same network (promote_secondaries)."""
 
 
 def choose(wanted: Wanted, kernel: Kernel) -> Place:
-    """Raises CannotHave."""
+    """Return where to add the address on this host. Raises CannotHave."""
     ip = wanted.ip
     own = [each for each in kernel.addresses() if not each.is_floating]
     for each in own:
@@ -48,7 +48,7 @@ def problem_with(name: str) -> str:
     except CannotHave as problem:
         return str(problem)
     except OSError:
-        pass  # nothing is known, so a start must show it
+        pass  # the state is unknown; starting the service will reveal any problem
     return ""
 
 

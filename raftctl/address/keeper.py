@@ -1,4 +1,4 @@
-"""`Keeper`: adds an address to an interface, keeps it there, and announces it.
+"""Adds a floating address to an interface, keeps it there, and announces it.
 
 Call `turn` at the start, whenever something may have changed, and at the time that it returns.
 The keeper removes the address at the lease's deadline. It adds the address again if the deadline
@@ -15,17 +15,17 @@ from raftctl.address.neighbours import Neighbours
 from raftctl.address.problem import CannotHave
 
 GAPS_S = (0.2, 0.8, 1, 3, 5, 20)
-"""The times between announcements. There are several at first, because packets can be lost. The
-last gap is repeated, because another host may have told the neighbours something else meanwhile. It
-must be shorter than half of LIFETIME_S."""
+"""The intervals between announcements. The first ones are short, because packets can be lost. The
+last interval repeats, because another host may have overwritten the neighbors' caches. It must be
+shorter than half of LIFETIME_S."""
 COMPLAINTS_S = 60
-"""The time between warnings about another host."""
+"""The minimum interval between warnings about an address conflict."""
 RIVAL_S = 25
-"""Another device is forgotten after so long. It answers each announcement."""
+"""A conflicting device is forgotten after this time. While present, it answers each probe."""
 PATIENCE_S = 5
 """How long the interface may be down, for example while the network is restarted."""
 MOST_REMOVALS = 10
-"""If the address is removed more often within seconds, there is no point in going on."""
+"""The keeper gives up if the address is removed more often than this in quick succession."""
 LOOK_S = 0.5
 """How often the deadline is read. A deadline can appear or move closer, and a timeout does not
 count the time during which the host is suspended."""
@@ -34,8 +34,7 @@ WITHDRAWN_S = 0.05
 
 
 class Keeper:
-    """`rivals` are the MAC addresses of other devices that have the address, too. `time_left`
-    returns the seconds until the deadline."""
+    """Maintains one floating address. `time_left` returns the seconds until its deadline."""
 
     def __init__(
         self,
@@ -55,7 +54,7 @@ class Keeper:
         """When the address next needs attention, apart from its deadline."""
         self._is_withdrawn = False
         self._link: Link | None = None
-        """As it was in the last turn. None if it was down."""
+        """The link's state in the last turn, or None if it was down."""
         self._patience_ends = 0.0
         self.is_added = False
         self._removals = 0
@@ -63,12 +62,13 @@ class Keeper:
         self._next_announcement = 0.0
         self._next_complaint = 0.0
         self.rivals: dict[bytes, float] = {}
-        """With the time when each was last heard."""
+        """The MAC address of each other device that uses the address, and when it was last seen."""
 
     def turn(self, now: float, *, has_news: bool = True) -> float:
-        """Return when the next turn is due. Raises CannotHave and OSError.
+        """Do any work that is due, and return the time of the next turn.
 
-        `has_news` is False if neither the kernel nor a neighbour has reported anything."""
+        `has_news` is False if neither the kernel nor a neighbor has reported anything. Raises
+        CannotHave and OSError."""
         if has_news or now >= self._due:
             self._due = self._keep(now)
         if (left_s := self._time_left()) > 0:
@@ -80,7 +80,9 @@ class Keeper:
         return now + WITHDRAWN_S
 
     def _keep(self, now: float) -> float:
-        """The deadline is checked directly before each action, because any call may be slow."""
+        """Add, renew and announce the address as needed, and return when to do so again.
+
+        The deadline is checked directly before each action, because any call may be slow."""
         owners = self._neighbours.owners()
         link = self._kernel.link(self._place.interface)
         if link is None or not link.is_up:
@@ -106,7 +108,9 @@ class Keeper:
         return self._patience_ends
 
     def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
-        """Not always True then, because two hosts would answer each other without end."""
+        """Record address conflicts, and return whether to restart the announcements.
+
+        This is true at most once in COMPLAINTS_S, or two hosts would answer each other forever."""
         others = owners - self._kernel.macs() if owners - self.rivals.keys() else owners
         heard = self.rivals | dict.fromkeys(others, now)
         self.rivals = {mac: time for mac, time in heard.items() if now < time + RIVAL_S}
@@ -119,7 +123,7 @@ class Keeper:
         return bool(others)
 
     def _add(self, link: Link) -> bool:
-        """Returns True if the address was missing."""
+        """Add the address if it is missing, and return whether it was."""
         try:
             is_missing = self._kernel.add(*self._place)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""`Kernel`: the addresses and interfaces of this host, through rtnetlink(7).
+"""Reads and changes the addresses and interfaces of this host through rtnetlink(7).
 
 Each message has a header, a fixed part and attributes. The kernel answers each request with
 messages, of which the last one is DONE or ERROR (with 0 for success).
@@ -36,17 +36,17 @@ _US = b"\x72"
 """Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
 
 LIFETIME_S = 60
-"""If a disk has failed, or the host is overloaded, perhaps no process can remove the address while
-another host already has it. Then the kernel removes it after this time."""
+"""The kernel removes the address if it is not renewed for this long. This is the last resort if a
+failed disk or an overloaded host keeps every process from removing the address after a failover."""
 
 
 class Link(NamedTuple):
     name: str
     is_up: bool
-    """It is switched on, and its cable or whatever it has instead works."""
+    """The interface is administratively up and has a carrier (IFF_UP and IFF_RUNNING)."""
     mac: bytes
     is_router: bool = False
-    """It forwards IPv6 packets."""
+    """The interface forwards IPv6 packets."""
 
 
 class Assigned(NamedTuple):
@@ -55,9 +55,9 @@ class Assigned(NamedTuple):
     ip: Address
     network: Network
     interface: int
-    """The interface's number."""
+    """The interface index."""
     is_floating: bool
-    """This program has added it."""
+    """This program added the address."""
 
 
 class Kernel:
@@ -73,7 +73,8 @@ class Kernel:
         self._changes.close()
 
     def fileno(self) -> int:
-        """Readable after any address or interface has changed, until `forget_changes`."""
+        """Return a descriptor that is readable from any address or link change until
+        `forget_changes` is called."""
         return self._changes.fileno()
 
     def forget_changes(self) -> None:
@@ -83,11 +84,11 @@ class Kernel:
             except BlockingIOError:
                 return
             except OSError as error:
-                if error.errno != errno.ENOBUFS:  # there were more changes than it can keep
+                if error.errno != errno.ENOBUFS:  # the queue of changes overflowed
                     raise
 
     def index(self, name: str) -> int | None:
-        """The number of an interface. `name` may be an alternative name of it, too."""
+        """Return the index of the interface with this name or alternative name, or None."""
         try:
             return socket.if_nametoindex(name)
         except OSError:
@@ -103,7 +104,7 @@ class Kernel:
         return found
 
     def macs(self) -> set[bytes]:
-        """The MAC addresses of all interfaces."""
+        """Return the MAC addresses of all interfaces."""
         return {link.mac for link in self._links()}
 
     def addresses(self) -> list[Assigned]:
@@ -119,10 +120,10 @@ class Kernel:
         return found
 
     def add(self, ip: Address, index: int, length: int) -> bool:
-        """Returns False if the interface has the address already.
+        """Add a floating address. Return False if the interface already has it.
 
-        An IPv6 address can be used at once, because the kernel does not first look for duplicates.
-        It is "deprecated": the host does not use it for connections that it opens itself. They
+        An IPv6 address is usable immediately, because duplicate address detection is disabled. It
+        is marked as deprecated, so that the host does not use it for outgoing connections, which
         would break when the address moves.
         """
         try:
@@ -132,7 +133,7 @@ class Kernel:
         return True
 
     def renew(self, ip: Address, index: int, length: int) -> None:
-        """Otherwise the kernel removes the address after LIFETIME_S."""
+        """Reset the lifetime of the address, which the kernel would remove after LIFETIME_S."""
         self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, length))
 
     def remove(self, address: Assigned) -> None:
@@ -150,7 +151,7 @@ class Kernel:
                         raise
 
     def _links(self, index: int = 0) -> Iterator[Link]:
-        """All, or the one with this number."""
+        """Yield the link with this index, or all links if `index` is 0."""
         request = _LINK.pack(0, 0, index, 0, 0)
         for message in self._request(_GET_LINK, 0 if index else _DUMP, request):
             flags = _LINK.unpack_from(message)[3]
@@ -163,7 +164,7 @@ class Kernel:
             )
 
     def _request(self, kind: int, flags: int, body: bytes) -> list[bytes]:
-        """Raises OSError with the kernel's answer."""
+        """Send a request and return the responses. Raises OSError if the kernel rejects it."""
         flags |= _REQUEST | _ACKNOWLEDGE
         self._requests.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
         answers: list[bytes] = []
@@ -182,13 +183,17 @@ class Kernel:
 
 
 def _forwards(families: bytes) -> bool:
-    """This is the first of a link's IPv6 settings. The service's sandbox hides /proc/sys."""
+    """Return whether a link forwards IPv6 packets, which is the first of its IPv6 settings.
+
+    The setting is read through netlink, because the service's sandbox hides /proc/sys."""
     ipv6 = dict(_attributes(families, 0)).get(socket.AF_INET6, b"")
     return any(dict(_attributes(ipv6, 0)).get(_IPV6_SETTINGS, b"")[:4])
 
 
 def _is_ours(attributes: dict[int, bytes]) -> bool:
-    """If the kernel is too old to keep the mark, the short lifetime has to tell."""
+    """Return whether this program added the address.
+
+    On kernels that are too old to store the mark, the short lifetime identifies the address."""
     if _MADE_BY in attributes or _LIFETIMES not in attributes or _keeps_marks():
         return attributes.get(_MADE_BY) == _US
     valid_s: int = struct.unpack_from("=II", attributes[_LIFETIMES])[1]

@@ -1,13 +1,13 @@
-"""`main(argv)`: the program /usr/lib/raftd/address, which the service raftd-address@NAME runs.
+"""The program /usr/lib/raftd/address, which the service raftd-address@NAME runs.
 
-    address keep NAME      gives the address to this host until the program is ended
+    address keep NAME      assigns the address to this host until the program is stopped
     address remove NAME    removes the address, if `keep` has added it
 
-`keep` removes the address when it ends. If it was killed, systemd runs `remove` (ExecStopPost=). If
-that fails, too, the kernel removes the address (LIFETIME_S). `keep` also removes the address when
+`keep` removes the address when it exits. If it is killed, systemd runs `remove` (ExecStopPost=). If
+that also fails, the kernel removes the address (LIFETIME_S). `keep` also removes the address when
 the lease of its agent is about to expire, but keeps running: see keeper.py.
 
-For the agent, /run/raftd-address/IP has the MAC address of each other device with the address.
+/run/raftd-address/IP tells the agent the MAC address of each other device that uses the address.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ The unit file does not set this, because a process of an earlier release may sti
 
 
 def main(argv: Sequence[str]) -> int:
-    """Returns the exit status. Messages go to the journal, through standard error."""
+    """Run the program and return its exit status. The journal receives its standard error."""
     match argv:
         case ["keep", name]:
             action = _keep
@@ -58,7 +58,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _keep(name: str) -> None:
-    """Runs until the process is killed. Raises CannotHave."""
+    """Maintain the address until the process is stopped. Raises CannotHave."""
     wanted = parse(name)
     kernel = Kernel()
     place = choose(wanted, kernel)
@@ -108,10 +108,10 @@ def _remove(name: str) -> None:
     try:
         ip = parse(name).ip
     except CannotHave:
-        return  # `keep` has said why
+        return  # `keep` has already reported the invalid name
     Kernel().withdraw(ip)  # a new socket, because a signal can interrupt a request
 
 
 def _say(priority: int, text: str) -> None:
-    """journald reads the priority from the prefix (sd-daemon(3))."""
+    """Log a message. journald reads the priority from the prefix (sd-daemon(3))."""
     print(f"<{priority}>{text}", file=sys.stderr, flush=True)

@@ -1,6 +1,6 @@
-"""`parse(text)`: what the name of a service raftd-address@NAME asks for.
+"""Parses the instance name of a service raftd-address@NAME.
 
-systemd writes a slash for each dash in NAME (%I, systemd.unit(5)): 192.0.2.10/24, or
+systemd replaces each dash in NAME with a slash (%I, systemd.unit(5)): 192.0.2.10/24, or
 192.0.2.10/24/eth1.
 """
 
@@ -20,11 +20,11 @@ class Wanted(NamedTuple):
     ip: Address
     network: Network
     interface: str
-    """Empty: the one whose network contains the address."""
+    """The interface name. If empty, the interface whose network contains the address is used."""
 
 
 def parse(text: str) -> Wanted:
-    """Raises CannotHave."""
+    """Parse ADDRESS/LENGTH[/INTERFACE]. Raises CannotHave if it is invalid."""
     address, _, rest = text.partition("/")
     length, _, interface = rest.partition("/")
     try:
@@ -37,7 +37,7 @@ def parse(text: str) -> Wanted:
             f"{_unit(text.replace('/', '-'))}: the name must be an address and the prefix length of"
             f" its network, as in {_unit('192.0.2.10-24')}"
         )
-    # Each address has only one name. Otherwise two hosts could have it, each with another lock.
+    # Each address has one canonical name. Otherwise two hosts could hold it under different locks.
     usual = f"{type(ip)(int(ip))}/{network.prefixlen}"
     if f"{address}/{length}" != usual:
         raise _wrong(f"write {_unit(usual.replace('/', '-'))} instead of {address}-{length}")

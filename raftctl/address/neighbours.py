@@ -1,7 +1,7 @@
-"""`Neighbours`: tells other hosts in the network which MAC address an address belongs to.
+"""Announces to the local network which MAC address a floating address belongs to.
 
-Each announcement also asks whether another host has the address. `owners` reads the answers.
-IPv4 uses ARP (RFC 826, RFC 5227), IPv6 neighbour discovery (RFC 4861).
+Each announcement also probes for another host that has the address, and `owners` reads the replies.
+IPv4 uses ARP (RFC 826, RFC 5227), and IPv6 uses Neighbor Discovery (RFC 4861).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _SOLICITED_NODE = int(ipaddress.IPv6Address("ff02::1:ff00:0"))
 _SO_ATTACH_FILTER, _ICMPV6_FILTER = 26, 1
 
 Packets = list[tuple[bytes, tuple[object, ...]]]
-"""Packets with their receivers."""
+"""Packets with their destination addresses."""
 
 
 class Neighbours:
@@ -40,17 +40,17 @@ class Neighbours:
         self._socket.setblocking(False)
 
     def fileno(self) -> int:
-        """Readable when there may be something for `owners`."""
+        """Return a descriptor that is readable when `owners` may have packets to process."""
         return self._socket.fileno()
 
     def announce(self, link: Link) -> None:
-        """Does nothing if the link is no Ethernet, and so has no neighbours. Raises OSError."""
+        """Announce the address, unless the link is not Ethernet. Raises OSError."""
         if len(link.mac) == 6:
             for packet, receiver in self._packets(self._ip, link):
                 self._socket.sendto(packet, receiver)
 
     def owners(self) -> set[bytes]:
-        """The MAC addresses that have said since the last call that the address is theirs."""
+        """Return the MAC addresses that have claimed the address since the last call."""
         found = set[bytes]()
         while True:
             try:
@@ -65,7 +65,7 @@ class Neighbours:
 
 
 def arp_packets(ip: Address, link: Link) -> Packets:
-    """Two announcements, because some systems accept only one of them, and a question."""
+    """Return a gratuitous ARP request and reply (some systems accept only one), and a probe."""
     everybody = (link.name, _ARP_PROTOCOL, 0, 0, b"\xff" * 6)
     return [
         (_ARP.pack(1, 0x0800, 6, 4, kind, link.mac, sender, target, ip.packed), everybody)
@@ -78,7 +78,7 @@ def arp_packets(ip: Address, link: Link) -> Packets:
 
 
 def arp_owner(ip: Address, packet: bytes) -> bytes:
-    """The MAC address that `ip` has according to the packet, or b""."""
+    """Return the MAC address that the ARP packet gives for `ip`, or empty bytes."""
     if len(packet) < _ARP.size:
         return b""
     *_, mac, sender, _, _ = _ARP.unpack_from(packet)
@@ -86,8 +86,9 @@ def arp_owner(ip: Address, packet: bytes) -> bytes:
 
 
 def _open_arp(ip: Address, link: Link) -> socket.socket:
-    """The kernel drops the packets of all other senders. Otherwise each ARP packet in the network
-    would wake this process."""
+    """Open a socket that receives only the ARP packets whose sender is `ip`.
+
+    Without the filter, every ARP packet in the network would wake this process."""
     instructions = (
         (0x20, 0, 0, 14),  # load the sender's address
         (0x15, 0, 1, int(ip)),  # skip the next instruction if it is another one
@@ -108,9 +109,10 @@ def _open_arp(ip: Address, link: Link) -> socket.socket:
 
 
 def icmp_packets(ip: Address, link: Link) -> Packets:
-    """An advertisement to all, and a question. The kernel fills in the checksums.
+    """Return a neighbor advertisement to all nodes, and a solicitation as a probe.
 
-    A router must say that it is one, or its neighbours delete their routes (RFC 4861, 7.2.5)."""
+    The kernel fills in the checksums. A router must set the router flag, or its neighbors delete
+    their routes through it (RFC 4861, 7.2.5)."""
     flags = _OVERRIDE | (_ROUTER if link.is_router else 0)
     asked = str(ipaddress.IPv6Address(_SOLICITED_NODE | int(ip) & 0xFFFFFF))
     told = _ICMP.pack(_ADVERTISEMENT, 0, 0, flags, ip.packed, _TARGETS_MAC, 1, link.mac)
@@ -119,7 +121,7 @@ def icmp_packets(ip: Address, link: Link) -> Packets:
 
 
 def icmp_owner(ip: Address, packet: bytes) -> bytes:
-    """The MAC address that `ip` has according to the packet, or b""."""
+    """Return the MAC address that the advertisement gives for `ip`, or empty bytes."""
     if len(packet) < _ICMP.size:
         return b""
     kind, _, _, _, target, option, _, mac = _ICMP.unpack_from(packet)
@@ -127,7 +129,7 @@ def icmp_owner(ip: Address, packet: bytes) -> bytes:
 
 
 def _open_icmp(link: Link) -> socket.socket:
-    """It receives only advertisements."""
+    """Open an ICMPv6 socket that receives only neighbor advertisements."""
     dropped = [0xFFFFFFFF] * 8
     dropped[_ADVERTISEMENT // 32] ^= 1 << _ADVERTISEMENT % 32
     opened = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)

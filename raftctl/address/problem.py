@@ -1,4 +1,4 @@
-"""`CannotHave`: why this host cannot have the address."""
+"""The error for a floating address that cannot be assigned to this host."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from raftctl.exit_codes import ExitCode
 
 
 class CannotHave(Exception):
-    """The program writes this sentence to the journal and ends with `code`."""
+    """The address cannot be assigned. The program logs the message and exits with `code`."""
 
     def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:
         super().__init__(sentence)

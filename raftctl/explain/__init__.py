@@ -1,1 +1,1 @@
-"""Why the leader changed or a service moved, from the members' records and the store's history."""
+"""Explains leader changes and service moves from the members' events and the store's history."""

@@ -1,7 +1,7 @@
-"""`cause_of`: why a leader's term ended.
+"""Determines why a leader's term ended.
 
-A cause is named only if a node has recorded it. Silence alone proves nothing: a killed, a frozen
-and a partitioned leader look the same to the others.
+A cause is reported only if a node has recorded it. Silence alone proves nothing: a killed, a frozen
+and a partitioned leader look the same to the other members.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ from raftctl.units import duration
 
 
 class Cause(NamedTuple):
-    """`code` is stable. `nodes` caused it. `unknown` is what the records do not tell."""
+    """Why a term ended.
+
+    `code` is stable across releases. `nodes` are the nodes responsible. `unknown` describes what
+    cannot be determined from the records."""
 
     code: str
     nodes: tuple[str, ...]
@@ -65,7 +68,7 @@ def _journal(node: str) -> str:
 
 
 def _ended(end: Event) -> Cause:
-    """The process has ended: `end` is its last event, or the next start."""
+    """Return the cause for a process that exited. `end` is its last event, or its next start."""
     node = end.node
     remedy = f"on {node}: {_journal(node)}"
     if end.kind == "failed":
@@ -132,7 +135,9 @@ def _disk(records: Records, end: Event) -> Cause:
 
 
 def _no_quorum(records: Records, end: Event) -> Cause:
-    """The network is to blame only between nodes that both ran and missed each other."""
+    """Return the cause for a leader that lost its quorum.
+
+    A partition is reported only between nodes that both kept running and both lost contact."""
     leader = end.node
     ran, absent, faults = [], [], []
     for name in end.silent:

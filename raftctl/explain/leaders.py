@@ -1,7 +1,7 @@
-"""`changes`: the changes of leader that the records show, oldest first.
+"""Reconstructs the leader changes from the members' events, oldest first.
 
-Records are joined by term, and each duration comes from one node's monotonic clock. So a wrong
-clock changes only the times that are shown.
+Events are joined by term, and each duration comes from one node's monotonic clock. A wrong clock
+therefore affects only the displayed times.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftctl.units import duration, moment
 
 
 class Change(NamedTuple):
-    """Without `leader`, no node that answers knows a successor of `previous`."""
+    """One leader change. `leader` is None if no responding node knows a successor of `previous`."""
 
     term: int | None
     leader: str | None
@@ -24,6 +24,7 @@ class Change(NamedTuple):
     previous_term: int | None
     cause: Cause
     no_writes_ms: int | None = None
+    """How long the cluster could not write, or None if too few nodes measured it."""
     evidence: tuple[str, ...] = ()
 
 
@@ -47,7 +48,7 @@ def changes(records: Records) -> list[Change]:
 
 
 def _change(records: Records, seen: list[Event], previous: str | None, last: int) -> Change:
-    # A node that was away learns of a leader late, so the leader's own time is the best.
+    # A node that was offline learns of a leader late, so prefer the leader's own timestamp.
     first = min(seen, key=lambda each: (each.node != each.leader, each.time_ms))
     term, leader = first.term, first.leader
     if previous is None:
@@ -59,8 +60,8 @@ def _change(records: Records, seen: list[Event], previous: str | None, last: int
     if term > last + 1 and records.missing:
         gap = f"whether there was a leader between terms {last} and {term}"
         cause = cause._replace(unknown="; ".join(filter(None, (cause.unknown, gap))))
-    # A node that was away has measured its own absence, so the shortest measurement is the best.
-    # One follower's alone says too little.
+    # A node that was offline has measured its own absence, so use the shortest measurement.
+    # A measurement from a single follower is not reliable.
     measured = {each.node: each.duration_ms for each in records.find(term, "committed")}
     is_known = (
         len(measured) > 1

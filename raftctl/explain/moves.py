@@ -1,4 +1,4 @@
-"""`moves`: where elected units ran and why they moved, from the history of their keys.
+"""Reconstructs where elected units ran and why they moved, from the history of their keys.
 
 All reads are stale, so they work without a quorum.
 """
@@ -21,12 +21,14 @@ if TYPE_CHECKING:
 
 _ALL = 1 << 62
 SEARCHED = 1000
-"""This many changes of a unit's lock or reports are searched."""
+"""The maximum number of changes to a unit's lock or reports that are searched."""
 
 
 class Move(NamedTuple):
-    """`unit` left `previous` and runs on `node`. Either may be None. `down_ms` is the time from the
-    recorded stop to the start. `since` and `revision` are those of the last start and of this."""
+    """A move of `unit` from `previous` to `node`. Either may be None.
+
+    `down_ms` is the time from the recorded stop to the start. `since` is the revision of the
+    previous start, and `revision` is the revision of this move."""
 
     unit: str
     node: str | None
@@ -39,7 +41,7 @@ class Move(NamedTuple):
 
     @property
     def lacks_a_stop(self) -> bool:
-        """Two starts are recorded, and no stop between them."""
+        """Whether two starts are recorded without a stop between them."""
         return bool(self.node and self.since) and self.down_ms is None
 
     @property
@@ -52,7 +54,7 @@ class Move(NamedTuple):
 
 
 def moves(session: Session, unit: str = "") -> list[Move]:
-    """Those of one unit or of all, oldest first. Raises Failure."""
+    """Return the moves of one unit or of all units, oldest first. Raises Failure."""
     found: dict[int, Move] = {}
     last: dict[str, Move] = {}
     for event in reversed(list(history(session, SERVICES + unit, prefix=not unit))):
@@ -73,7 +75,7 @@ def moves(session: Session, unit: str = "") -> list[Move]:
 
 
 def failures(session: Session, unit: str, since: int) -> dict[str, str]:
-    """The last failure that each host has reported after the revision `since`."""
+    """Return the last failure that each host reported after the revision `since`."""
     found: dict[str, str] = {}
     for event in islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED):
         if event["revision"] <= since:

@@ -1,4 +1,4 @@
-"""`outages`: the intervals in which an elected unit ran on no host.
+"""Finds outages: the intervals in which an elected unit ran on no host.
 
 They are derived from the history of the agents' keys: the status in the queue, and the phase in the
 report. Times are those of log entries, so they come from one clock. All reads are stale, so they
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from raftctl.answers import Event
 
 SEARCHED = 20_000
-"""This many changes of a unit's queue are searched, and as many of its reports."""
+"""The maximum number of changes that are searched in a unit's queue, and again in its reports."""
 _LATE_MS = 2000
 """A lease may expire this much later than its TTL."""
 _GRACE_MS = 10_000
@@ -36,8 +36,9 @@ _GRACE_MS = 10_000
 
 
 class Outage(NamedTuple):
-    """The set stopped serving on `previous`, and came back on `node`. While the outage lasts,
-    `end_ms` and `node` are None."""
+    """An interval from when the set stopped on `previous` until it resumed on `node`.
+
+    `end_ms` and `node` are None while the outage is ongoing."""
 
     previous: str
     start_ms: int
@@ -85,7 +86,7 @@ def outages(session: Session, unit: str, records: Records, *, is_elected: bool) 
 
 
 class _Agent(NamedTuple):
-    """What the two keys of one lease contain."""
+    """The contents of one agent's queue key and report key, which share a lease."""
 
     node: str
     status: Status = Status.WAITS
@@ -93,13 +94,15 @@ class _Agent(NamedTuple):
 
     @property
     def serves(self) -> bool:
-        """The status stays RUNS during a restart and a stop. Agents of raftd 0.2 have no phase."""
+        """Whether the set is in service on this agent's host.
+
+        The status stays RUNS during a restart and a stop. Agents of raftd 0.2 report no phase."""
         is_up = self.status.is_running or self.status is Status.HELD
         return is_up and self.phase not in {agents.RESTARTING, agents.STOPPING}
 
 
 def _replay(events: Iterable[Event]) -> Iterator[tuple[Outage, bool]]:
-    """Yield each outage, and whether it was noticed only because a lease ended."""
+    """Yield each outage, and whether it was noticed only because a lease expired."""
     known: dict[str, _Agent] = {}
     serving: _Agent | None = None
     current: tuple[Outage, bool] | None = None
@@ -141,21 +144,21 @@ def _apply(event: Event, known: dict[str, _Agent]) -> None:
 
 
 def _was_steady(before: _Agent, after: _Agent) -> bool:
-    """An agent reports the end of a restart only when the set has been up for STEADY_S."""
+    """Return whether a restart has completed. Agents report that only after STEADY_S of uptime."""
     return (before.phase, after.phase) == (agents.RESTARTING, agents.RUNNING)
 
 
 def _is_unobserved(known: dict[str, _Agent]) -> bool:
-    """A set in maintenance mode keeps running without its agent, and nobody reports on it."""
+    """Return whether the set is in maintenance mode without an agent to report on it."""
     statuses = {each.status for each in known.values()}
     return Status.HELD_SILENT in statuses and Status.HELD_STOPPED not in statuses
 
 
 def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
-    """Estimate the start of an outage whose first sign is the end of the holder's lease.
+    """Estimate the start of an outage whose first sign is the expiry of the holder's lease.
 
-    The holder stopped at most one TTL and one grace period earlier. Only a leader can end a lease,
-    so the time without one is added. No set outlasts its lease without a majority."""
+    The holder stopped at most one TTL and one grace period earlier. Only a leader can expire a
+    lease, so any time without a leader is added. No set outlasts its lease without a majority."""
     start_ms, end_ms = outage.start_ms, outage.start_ms
     earliest_ms = end_ms - ttl_ms - _LATE_MS
     restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
@@ -177,7 +180,7 @@ def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
 
 
 def _ttl_ms(unit: str) -> int:
-    """The history has no TTLs, so this is the one that the unit's set has on this host."""
+    """Return the TTL that the unit's set has on this host, because the history records no TTLs."""
     try:
         chosen = settings.load(unit)
     except Failure:

@@ -1,4 +1,4 @@
-"""`fetch`: the events that the members have recorded. io.raftd.Node.varlink explains them."""
+"""Fetches and describes the members' recorded events. See io.raftd.Node.varlink for the fields."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ class Event(NamedTuple):
 
 
 class Records:
-    """`events` by node, oldest first. `missing` says why a member has none."""
+    """The events of all members.
+
+    `events` lists them by node, oldest first. `missing` has the reason for each member whose events
+    could not be fetched."""
 
     def __init__(self, answer: Iterable[Mapping[str, Any]]) -> None:
         self.events: dict[str, list[Event]] = {}
@@ -63,12 +66,12 @@ class Records:
         return [each for each in found if each.kind in kinds and node in {None, each.node}]
 
     def after(self, event: Event) -> list[Event]:
-        """What the same node recorded later."""
+        """Return the events that the same node recorded after `event`."""
         own = self.events[event.node]
         return own[own.index(event) + 1 :]
 
     def ending(self, node: str, term: int) -> Event | None:
-        """The event with which `node` stopped following or being the leader of `term`, for good."""
+        """Return the event with which `node` finally stopped leading or following in `term`."""
         found, follows = None, False
         for each in self._by_term.get(term, ()):
             if each.node != node:
@@ -81,13 +84,13 @@ class Records:
 
 
 def fetch(session: Session) -> Records:
-    """Raises Failure."""
+    """Fetch the events of all members through the local node. Raises Failure."""
     timeout_ms = _TIMEOUT_MS if session.timeout is None else session.timeout_ms
     return Records(session.call(f"{NODE}.GetEvents", {"timeout_ms": timeout_ms})["records"])
 
 
 def sentence(event: Event) -> str | None:
-    """What happened to a node itself. None for the steps of an election."""
+    """Describe an event that concerns the node itself. Return None for the steps of an election."""
     node, long = event.node, duration(event.duration_ms)
     trouble = _DISKS.get(event.reason, "accepts no writes")
     if event.reason == "disk-slow" and event.paused_ms:

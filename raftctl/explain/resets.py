@@ -1,4 +1,4 @@
-"""`resets`: which hosts their watchdog has reset, from the history of the agents' reports."""
+"""Finds the hosts that were reset by their watchdog, from the history of the agents' reports."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from raftd.workloads.keys import AGENTS
 
 
 class Reset(NamedTuple):
-    """`time_ms` is by the clock of that host."""
+    """A watchdog reset of `node`'s host. `time_ms` comes from that host's clock."""
 
     time_ms: int
     node: str
 
 
 def resets(session: Session, unit: str, since: int) -> list[Reset]:
-    """Those that an agent of the unit has first reported after the revision `since`, the oldest
-    first. An agent repeats its host's last reset in each report. Raises Failure."""
+    """Return the resets that the unit's agents first reported after revision `since`, oldest first.
+
+    An agent repeats its host's last reset in each report. Raises Failure."""
     first: dict[Reset, int] = {}
     for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
         if time_ms := agents.decode(text(event.get("value"))).reset_ms:

@@ -1,4 +1,4 @@
-"""`explain_unit`: why an elected unit moved last, and how it is now, as the JSON of the command."""
+"""Explains the last move and the current state of an elected unit."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _RESET = "its watchdog has reset the host, because a fenced set had not stopped 
 
 
 def explain_unit(session: Session, unit: str) -> dict[str, Any]:
-    """Raises Failure."""
+    """Return the JSON object that `raftctl explain UNIT` prints. Raises Failure."""
     known, found = moves.moves(session, unit), records.fetch(session)
     hosts = survey.units(session, stale=True).get(unit, [])
     if not known and not hosts:
@@ -80,7 +80,7 @@ def _has_caused(reset: Reset, move: moves.Move) -> bool:
 
 
 def _of_node(found: records.Records, node: str, first_ms: int, last_ms: int) -> Iterator[str]:
-    """What happened to the node in that time. It need not be the cause."""
+    """Yield what happened to the node in this time range. These events need not be the cause."""
     if node in found.missing:
         yield f"{node} {found.missing[node]}"
     lines = [(each.time_ms, records.sentence(each)) for each in found.events.get(node, ())]

@@ -1,4 +1,4 @@
-"""`Device`: a watchdog, through the API of the kernel's Documentation/watchdog/watchdog-api.rst.
+"""Controls a watchdog device through the kernel's API (Documentation/watchdog/watchdog-api.rst).
 
 Opening the device starts its timer, and each write restarts it. Closing it stops the timer only
 after a "V". Any other close, such as that of a killed process, restarts the timer once more.
@@ -23,7 +23,7 @@ _MAGIC_CLOSE = 0x100
 
 
 class Device:
-    """`name` is the instance name of raftd-fence@. All paths begin with `top`."""
+    """A watchdog. `name` is the instance name of raftd-fence@, and `top` prefixes all paths."""
 
     def __init__(self, name: str, top: str = "") -> None:
         self._name = name
@@ -54,7 +54,7 @@ class Device:
 
         reboot(2) would first shut down all devices, which can hang, and stops the watchdog.
         """
-        with suppress(Unfit, OSError):  # to exit would feed the watchdog
+        with suppress(Unfit, OSError):  # exiting would feed the watchdog
             _, is_real = find(self._name, self._top)
             if is_real:
                 overwrite(f"{self._top}/proc/sysrq-trigger", b"b")

@@ -4,7 +4,7 @@ NAME is a file in /dev, or one of the kernel modules `softdog` and `ipmi_watchdo
 watchdog starts its timer, so everything that sysfs can tell is checked here first.
 """
 
-# ruff: noqa: PTH110, PTH116 - pathlib takes long to import
+# ruff: noqa: PTH110, PTH116 - pathlib is slow to import
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CLASS = "/sys/class/watchdog"
 
 
 class Unfit(Exception):
-    """Why the device cannot be used. The program exits with `code`, and is not restarted."""
+    """The device cannot be used. The program exits with `code`, and is not restarted."""
 
     def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:
         super().__init__(sentence)
@@ -89,7 +89,9 @@ def _softdog(top: str) -> str:
 
 
 def _ipmi(top: str) -> str:
-    """IPMI's driver predates the kernel's watchdog framework. It is not in /sys/class/watchdog,
+    """Check the IPMI watchdog, and return its device path. Raises Unfit.
+
+    IPMI's driver predates the kernel's watchdog framework. It is not in /sys/class/watchdog,
     and can only be /dev/watchdog. The framework gives that name to watchdog0, if there is one."""
     if os.path.exists(first := f"{top}{_CLASS}/watchdog0"):
         raise Unfit(

@@ -1,10 +1,10 @@
-"""What the agents and the keeper tell each other: `FenceFiles` for an agent, `KeeperFiles`.
+"""The files through which agents (`FenceFiles`) and the watchdog daemon (`KeeperFiles`) interact.
 
-/run/raftd-elect/NAME.fence     `until` of a fenced set, in ms. It exists from before the start
-                                until nothing of the set is left, or the set is held.
-/run/raftd-elect/keeper         "ready" or "stopping". It counts only while a keeper has locked it.
-/etc/raftd/elected/NAME.reset   The time of day in ms at which the keeper stopped feeding because of
-                                this set. It is removed if no reset follows.
+/run/raftd-elect/NAME.fence     `until` of a fenced set, in ms. The file exists from before the set
+                                starts until it has completely stopped or enters maintenance mode.
+/run/raftd-elect/keeper         "ready" or "stopping". Valid only while the daemon has it locked.
+/etc/raftd/elected/NAME.reset   The wall-clock time in ms at which the daemon found that this set
+                                had not stopped in time. It is removed if no reset follows.
 """
 
 # ruff: noqa: PTH110, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
@@ -24,7 +24,7 @@ _RUN, _SAVED = "/run/raftd-elect", "/etc/raftd/elected"
 
 
 class FenceFiles:
-    """For the agent of the unit `name`. All paths begin with `top`."""
+    """The files as the agent of the unit `name` uses them. `top` prefixes all paths."""
 
     def __init__(self, name: str, top: str) -> None:
         self._name = name
@@ -36,7 +36,7 @@ class FenceFiles:
         return os.path.exists(f"{self._run}/{self._name}.fence")
 
     def save_fence(self, until: float | None) -> None:
-        """None ends the fencing. Raises OSError."""
+        """Publish the set's deadline, or end its fencing if `until` is None. Raises OSError."""
         if until is None:
             remove(f"{self._run}/{self._name}.fence")
         else:
@@ -57,19 +57,23 @@ class FenceFiles:
         return b""
 
     def reset_ms(self) -> int:
-        """When this set made the keeper reset the host, or 0. Ask before the first write."""
+        """Return when this set caused a watchdog reset, or 0.
+
+        Call this before the agent's first write to /run, after which it always returns 0."""
         is_first_since_boot = not os.path.exists(f"{self._run}/{self._name}")
         noted = numbers_in(f"{self._saved}/{self._name}.reset") if is_first_since_boot else []
         return next(iter(noted), 0)
 
     def forget_reset(self) -> None:
-        if not self.is_fenced():  # or the note may be a new one
+        if not self.is_fenced():  # otherwise the file may record a new, imminent reset
             with suppress(OSError):
                 remove(f"{self._saved}/{self._name}.reset")
 
 
 class KeeperFiles:
-    """Raises BlockingIOError or PermissionError if another keeper runs."""
+    """The files as the watchdog daemon uses them.
+
+    Raises BlockingIOError or PermissionError if another watchdog daemon is running."""
 
     def __init__(self, top: str = "") -> None:
         self._run = f"{top}{_RUN}"
@@ -82,7 +86,9 @@ class KeeperFiles:
         os.ftruncate(self._own, os.pwrite(self._own, word, 0))
 
     def deadlines(self) -> dict[str, float]:
-        """`until` for each fenced set. Raises OSError, ValueError: what is unknown is not safe."""
+        """Return `until` for each fenced set.
+
+        Raises OSError or ValueError, because an unreadable deadline must not be treated as safe."""
         found = {}
         for entry in os.listdir(self._run):
             if entry.endswith(".fence"):
@@ -94,8 +100,9 @@ class KeeperFiles:
         return found
 
     def note_reset(self, late: Collection[str], saved: Collection[str]) -> None:
-        """A reset is near because of the `late` sets, but no longer because of the `saved` ones.
-        This waits for the disk. Raises OSError."""
+        """Record that a reset is imminent because of the `late` sets, and clear the `saved` sets.
+
+        This blocks until the change is on disk. Raises OSError."""
         for name in saved:
             remove(f"{self._saved}/{name}.reset")
         for name in late:

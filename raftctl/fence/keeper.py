@@ -1,4 +1,6 @@
-"""`Keeper`: feeds the watchdog only while every fenced set has time left. Call `turn` often.
+"""The watchdog daemon's logic: feed the watchdog only while every fenced set has time left.
+
+`Keeper.turn` must be called frequently. "The keeper" below is the watchdog daemon.
 
 Another host can get a set's lock at `until`. If the set has not stopped, this host must be reset
 before `until`, but not more than GRACE_S before it: agents of all releases count on that time.
@@ -32,7 +34,7 @@ from raftctl.fence.files import READY, STOPPING, KeeperFiles
 
 TURN_S = 0.25
 GRACE_S = 5
-"""A set that stops so long before `until`, and a turn, causes no reset."""
+"""A set causes no reset if it stops at least this long, plus one turn, before `until`."""
 _FULL_TIMEOUT_S = 2 * TIMEOUT_S + 2
 """With less time left, the keeper uses the device's shortest timeout."""
 _LAST_RESORT_S = 1
@@ -45,12 +47,15 @@ class Keeper:
         self._files = files
         self._now = now
         self.said = b""
-        """What the agents have been told."""
+        """The state last published to the agents: READY, STOPPING, or empty."""
         self.late: frozenset[str] = frozenset()
-        """The sets that were still there at the last turn, although it was time to kill them."""
+        """The sets that had not stopped at the last turn, although their kill time had passed."""
 
     def turn(self, *, must_end: bool) -> bool:
-        """Returns False when it has disarmed the watchdog. Raises Unfit, OSError, ValueError."""
+        """Check the deadlines, and feed the watchdog if that is safe.
+
+        Return False after disarming the watchdog, which happens if `must_end` is set and no fenced
+        set is left. Raises Unfit, OSError, ValueError."""
         if must_end:  # first, so that no agent begins to fence after the files were read
             self._say(STOPPING)
         deadlines = self._files.deadlines()

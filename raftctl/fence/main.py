@@ -1,7 +1,7 @@
-"""`main(argv)`: the program /usr/lib/raftd/fence DEVICE, which the service raftd-fence@DEVICE runs.
+"""The watchdog daemon /usr/lib/raftd/fence DEVICE, which the service raftd-fence@DEVICE runs.
 
-After SIGTERM it goes on until no fenced set is left, and then disarms the watchdog. If it ends in
-any other way, the watchdog resets the host unless the next process is there in time.
+After SIGTERM, it keeps running until no fenced set is left, and then disarms the watchdog. If it
+exits in any other way, the watchdog resets the host unless a new process starts in time.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from raftctl.fence.keeper import TURN_S, Keeper
 from raftctl.notify import notify
 
 DEVICE_S = 10.0
-"""At boot, the device may appear so late."""
+"""How long to wait for the device, which may appear late during boot."""
 _STOP = {signal.SIGTERM, signal.SIGINT}
 _STACK_BYTES = 256 << 10
 _ALL_PAGES_ONCE_USED = 1 | 2 | 4  # mlockall(2): MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
 
 
 def main(argv: Sequence[str], top: str = "") -> int:
-    """Returns the exit status. Messages go to the journal, through standard error."""
+    """Run the daemon and return its exit status. The journal receives its standard error."""
     if len(argv) != 1:
         print("usage: fence watchdog0|softdog|ipmi_watchdog", file=sys.stderr)
         return ExitCode.USAGE
@@ -70,7 +70,7 @@ def _keep(device: Device, files: KeeperFiles) -> None:
 
 
 def _begin(keeper: Keeper) -> None:
-    """The first turn, which opens the device."""
+    """Run the first turn, which opens the device. Retry for DEVICE_S if the device is missing."""
     give_up_at = time.monotonic() + DEVICE_S
     while True:
         try:
@@ -84,7 +84,9 @@ def _begin(keeper: Keeper) -> None:
 
 
 def _avoid_delays() -> None:
-    """Neither a busy CPU nor a busy disk should reset the host. A container may forbid both."""
+    """Request real-time scheduling and lock memory, so that CPU or disk load causes no reset.
+
+    A container may forbid both."""
     with suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
     with suppress(ImportError):
@@ -94,7 +96,7 @@ def _avoid_delays() -> None:
 
 
 def _note(changes: SimpleQueue[frozenset[str]], files: KeeperFiles) -> None:
-    """In a thread of its own, because the journal and the disk may hang."""
+    """Record and log imminent resets. Runs in its own thread: the journal and the disk may hang."""
     before = frozenset[str]()
     while True:
         late = changes.get()

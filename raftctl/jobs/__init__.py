@@ -1,1 +1,1 @@
-"""Jobs that run once for the whole cluster. raftd.workloads.jobs has their records and rules."""
+"""Jobs that run once for the whole cluster. raftd.workloads.jobs defines the records and rules."""

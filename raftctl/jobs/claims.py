@@ -1,12 +1,12 @@
-"""Jobs that run once for the whole cluster: `Job` claims the next run of one, and records its end.
+"""Claims the next run of a cluster-wide job, and records its result.
 
-The key raftd/jobs/NAME has the last run of a job, as JSON. A host claims the next run by changing
-this key, unless somebody else has changed it meanwhile. So no two hosts can claim the same run. The
-end of a run is written to the same key, whose history thus shows the earlier runs. A run that
-repeats a failed one belongs to the same period, so it does not delay the next one.
+The key raftd/jobs/NAME holds the job's last run as JSON. A host claims the next run with a
+compare-and-swap on this key, so no two hosts can claim the same run. The result of a run is written
+to the same key, whose history therefore shows the earlier runs. A retry of a failed run belongs to
+the same period, so it does not delay the next run.
 
-The leader's clock decides whether the next run is due. If most hosts have quite another time,
-theirs counts. A host whose own clock is not that of most hosts runs no job.
+The leader's clock decides whether the next run is due. If it is far from the clocks of most hosts,
+their time is used instead. A host whose own clock disagrees with most hosts runs no job.
 """
 
 from __future__ import annotations
@@ -34,14 +34,16 @@ T = TypeVar("T")
 _PATIENCE_S = 30.0
 _PAUSE_S = 0.25
 _SKEW_MS = 5000
-"""A leader's clock that is further from most others does not count."""
+"""The leader's clock is ignored if it differs from the majority's time by more than this."""
 _PASSING = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
-"""These end soon after a boot, an election or a restart of raftd."""
+"""Transient errors, which clear soon after a boot, an election or a restart of raftd."""
 
 
 class Job:
-    """If there is no quorum, its methods try again for a tenth of the period, but for half a minute
-    at most. --timeout sets another time."""
+    """A job that runs once per period in the whole cluster.
+
+    After a transient error, such as a missing quorum, the methods retry for a tenth of the period,
+    up to 30 seconds. --timeout overrides this time."""
 
     def __init__(self, session: Session, name: str, every_ms: int) -> None:
         self._session = session
@@ -51,18 +53,20 @@ class Job:
         self._patience = min(_PATIENCE_S, every_ms / 10_000) if own is None else own
 
     def claim(self, run: str, *, retries: int = 0, waits: bool = False) -> Run | None:
-        """Claim the next run, and give it the id `run`, which no other run has. A failed run is
-        repeated so often in a period as `retries` says. `waits`: this process waits for the end.
+        """Claim the next run under the unique ID `run`.
+
+        A failed run is retried up to `retries` times per period. Set `waits` if this process waits
+        for the run to finish.
 
         Returns None if this host must run the job now. If it is not due yet, returns the last run.
-        Raises Failure if nobody can tell.
+        Raises Failure if that cannot be determined.
         """
 
         def attempt() -> Run | None:
             while True:
                 last = last_run(self._session, self._name)
                 if last is not None and last.id == run:
-                    return None  # an earlier attempt has succeeded, but its answer was lost
+                    return None  # an earlier attempt succeeded, but its response was lost
                 known = losses.Losses(self._session)
                 now_ms, is_leaders = self._time_ms(known.status)
                 record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
@@ -82,7 +86,7 @@ class Job:
         return self._patiently(attempt)
 
     def end(self, run: str, result: str) -> None:
-        """Record how the run whose id begins with `run` has ended, if there is no newer one."""
+        """Record the result of the run whose ID begins with `run`, unless a newer run exists."""
 
         def attempt() -> None:
             last = last_run(self._session, self._name)
@@ -114,7 +118,7 @@ class Job:
         return now_ms - last.period_began_ms >= self._every_ms
 
     def _time_ms(self, status: Status) -> tuple[int, bool]:
-        """The time, and whether it is by the leader's clock."""
+        """Return the cluster's current time, and whether it comes from the leader's clock."""
         own_ms = time.time_ns() // 1_000_000
         leader = status.get("leader")
         ahead = {each["name"]: each.get("clock_ms") for each in status["members"]}
@@ -144,7 +148,7 @@ class Job:
         return abs(difference_ms) * 10 <= self._every_ms
 
     def _replace(self, last: Run | None, record: dict[str, Any]) -> bool:
-        """Returns False if somebody has changed the key since `last` was read."""
+        """Store `record`. Return False instead if the key has changed since `last` was read."""
         key = _key(self._name)
         parameters = {
             "compare": [{"key": key, "modified": 0 if last is None else last.revision}],
@@ -155,20 +159,20 @@ class Job:
 
 
 def _period(run: Run, retry: int) -> dict[str, int]:
-    """What a record says about the period of `run`, if its own start does not tell that."""
+    """Return the fields that record the period of `run`, if its start time does not imply them."""
     if retry or run.period_began_ms != run.started_ms:
         return {"retry": retry, "period_began_ms": run.period_began_ms}
     return {}
 
 
 def last_run(session: Session, name: str) -> Run | None:
-    """None if the job has never run, or if somebody has deleted its key."""
+    """Return the job's last run, or None if it has never run or its key was deleted."""
     events = _history(session, name, 1)
     return _run(name, events[0]) if events else None
 
 
 def last_runs(session: Session, name: str, count: int) -> list[Run]:
-    """The newest ones come first. Old ones are known as long as the history goes back."""
+    """Return up to `count` runs that are still in the key's history, newest first."""
     runs: dict[str, Run] = {}
     for event in _history(session, name, 2 * count):
         run = _run(name, event)
@@ -178,7 +182,7 @@ def last_runs(session: Session, name: str, count: int) -> list[Run]:
 
 
 def names(session: Session) -> list[str]:
-    """All jobs that have run."""
+    """Return the names of all jobs that have run."""
     return list(keys.below(session, JOBS))
 
 
@@ -189,7 +193,7 @@ def _history(session: Session, name: str, count: int) -> list[Event]:
 
 
 def _run(name: str, event: Event) -> Run | None:
-    """The run as it was after this event, or None if the key was deleted."""
+    """Return the run as it was after this event, or None if the key was deleted."""
     value = event.get("value")
     if value is None:
         return None

@@ -1,8 +1,8 @@
-"""`install` makes systemd run a service once for the whole cluster. `uninstall` undoes that.
+"""Installs and removes the drop-in that makes systemd run a service once for the whole cluster.
 
-systemd starts the service if `raftctl once` ends with 0. It skips the service without a word if the
-status is 1 to 254, even if raftctl has been removed. So a shell turns every other status than 0 and
-NOT_DUE into 255, and then the service fails.
+systemd starts the service if `raftctl once` exits with 0. It silently skips the service if the
+status is 1 to 254, even if raftctl has been removed. A shell therefore converts every status other
+than 0 and NOT_DUE into 255, which makes the service fail.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ExecStopPost=-+{command} --ended
 
 
 def install(unit: str, words: Sequence[str]) -> Path:
-    """`words` is the command that decides whether the service runs here. Returns the new file."""
+    """Write the drop-in and return its path. The command `words` decides whether the unit runs."""
     for word in words:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
             sentence = f"cannot write {word!r} into a unit file: use a path without quotes,"
@@ -50,7 +50,7 @@ def install(unit: str, words: Sequence[str]) -> Path:
 
 
 def uninstall(unit: str) -> Path:
-    """Returns the file that was removed."""
+    """Remove the drop-in and return its path."""
     path = Path(_PATH.format(unit))
     try:
         path.unlink()
@@ -59,7 +59,7 @@ def uninstall(unit: str) -> Path:
         raise Failure(sentence, ExitCode.NOT_FOUND) from None
     except OSError as error:
         raise _cannot("remove", path, error) from None
-    with suppress(OSError):  # other files are there
+    with suppress(OSError):  # the directory contains other files
         path.parent.rmdir()
     _systemctl("daemon-reload")
     return path

@@ -1,7 +1,8 @@
-"""`Losses.why` tells whether a run of a job that has recorded no end is lost, or still runs.
+"""Determines whether a job run without a recorded result is lost or still running.
 
-A run names its host's boot, and the raftctl that waits for its command. Other hosts cannot look at
-those. They see whether its node answers, and which boot that node has written to raftd/boots/NODE.
+A run records its host's boot ID and the raftctl process that waits for its command. Other hosts
+cannot inspect those. They see only whether the run's node responds, and which boot ID that node has
+written to raftd/boots/NODE.
 """
 
 from __future__ import annotations
@@ -25,21 +26,21 @@ _STATUS_TIMEOUT_MS = 1000
 
 
 def this_boot() -> str:
-    """Empty if a sandbox hides it."""
+    """Return this host's boot ID, or an empty string if a sandbox hides it."""
     with suppress(OSError):
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip().replace("-", "")
     return ""
 
 
 def this_process() -> str:
-    """Its namespace and number. Containers may share a boot."""
+    """Return this process as "PID namespace:PID", because containers may share a boot ID."""
     with suppress(OSError):
         return f"{Path('/proc/self/ns/pid').stat().st_ino}:{os.getpid()}"
     return ""
 
 
 def is_alive(run: Run) -> bool | None:
-    """Whether its raftctl runs. None if it has none, or none that can be seen from here."""
+    """Return whether the run's raftctl process is alive, or None if none is visible from here."""
     space, _, pid = run.process.partition(":")
     if not (run.boot and run.boot == this_boot() and this_process().startswith(f"{space}:")):
         return None
@@ -53,7 +54,7 @@ def is_alive(run: Run) -> bool | None:
 
 
 class Losses:
-    """It asks the cluster once, when that is needed. Raises Failure."""
+    """Detects lost runs. It queries the cluster on demand and caches the result. Raises Failure."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -65,7 +66,7 @@ class Losses:
         return status
 
     def why(self, run: Run) -> str | None:
-        """None if the run has ended, or may still run."""
+        """Return why the run is lost, or None if it has finished or may still be running."""
         return None if run.result is not None else why_lost(run, self._sighting(run))
 
     def _sighting(self, run: Run) -> Sighting:

@@ -1,4 +1,4 @@
-"""`restart_node`: restart this host's node while no other node restarts or reboots.
+"""Restarts this host's node while no other node restarts or reboots.
 
 A restart takes the same turn as a reboot, so the two exclude each other. Its turn has a lease,
 because no timer releases the turn after an interrupted restart.
@@ -75,8 +75,9 @@ def _release(session: Session, lease: int) -> None:
 
 
 def _check_services(session: Session) -> None:
-    """Raises Failure if a service that runs here would lose its lock during the restart. A direct
-    lease is never at risk, because the node extends it by the grace period before it stops."""
+    """Raise Failure if a service that runs here would lose its lock during the restart.
+
+    A direct lease is never at risk: the node extends it by the grace period before it stops."""
     for name in sorted(Files("").elected()):
         files = Files(name)
         memory = files.recall()

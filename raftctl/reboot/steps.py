@@ -1,8 +1,7 @@
-"""`Steps.next` does what is due on this host: after a reboot it gives the turn back, and before
-one it takes the turn.
+"""The steps of a rolling reboot: take the turn, reboot, and release the turn after the reboot.
 
-A step can be interrupted anywhere. The next one finds the turn, and whether the host has rebooted
-since it was taken, and goes on from there.
+A step can be interrupted at any point. The next step reads the turn, checks whether the host has
+rebooted since it took the turn, and continues from there.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ _PAUSE_S = 1.0
 
 
 class Later(Exception):
-    """This host may reboot or restart its node later. Nothing is wrong."""
+    """This host cannot reboot or restart its node yet. This is not an error: try again later."""
 
 
 class Steps:
@@ -40,7 +39,7 @@ class Steps:
         undrain: Callable[[], object],
         say: Callable[[str, str], None],
     ) -> None:
-        """`say` takes one word for programs and one sentence for people."""
+        """`say` reports progress. It takes an event name for programs and a message for people."""
         self._session = session
         self._host = host
         self._drain = drain
@@ -48,7 +47,9 @@ class Steps:
         self._say = say
 
     def next(self, why_not: Callable[[], str | None]) -> None:
-        """`why_not`: why this host should not reboot now, or None. Raises Later, Failure."""
+        """Perform the next step that is due on this host. Raises Later, Failure.
+
+        `why_not` returns why this host should not reboot now, or None."""
         if not self._host.is_alone():
             raise Later("another `raftctl reboot` works on this host")
         turn, status = turns.read(self._session), self._status()
@@ -78,7 +79,9 @@ class Steps:
             raise
 
     def _finish(self, turn: Turn) -> None:
-        """After a reboot. This node has caught up already, because it could read the turn."""
+        """Check this host's health after its reboot, and release the turn.
+
+        The node has already caught up, because it was able to read the turn."""
         wait_until_none(self._session, self._host, problem)
         if (failure := self._host.failing_check()) is not None:
             sentence = f"{failure}: no other host may reboot until all in {CHECKS} succeed"
@@ -109,12 +112,12 @@ class Steps:
             self._host.reboot()
         except BaseException:
             if not self._host.is_stopping():
-                with suppress(Failure):  # then the next step does it
+                with suppress(Failure):  # the next step then releases the turn
                     self._give_back(turn)
             raise
 
     def _check_idle(self, name: str) -> None:
-        """Raises Later if a reboot would interrupt something. Otherwise dpkg cannot begin now."""
+        """Raise Later if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
         reason = next(work.unfinished(self._session, self._host), None)
         if reason := reason or self._why_blocked(name):
             raise Later(reason)
@@ -122,9 +125,11 @@ class Steps:
             raise Later("apt or dpkg is changing packages on this host")
 
     def _why_blocked(self, name: str) -> str | None:
-        """The findings come from this node's state, so call this after a linearizable read."""
+        """Return the finding that blocks a reboot, as a message, or None.
+
+        The findings come from this node's state, so call this after a linearizable read."""
         status = self._status()
-        if "findings" not in status:  # the daemon is still that of raftd 0.1
+        if "findings" not in status:  # the daemon is still raftd 0.1
             return why_needed(self._session, name)
         for each in status["findings"]:
             if each["blocks_reboot"]:
@@ -144,7 +149,7 @@ class Steps:
 
 
 def wait_until_none(session: Session, host: Host, find: Callable[[Status], str | None]) -> Status:
-    """Return the status in which `find` finds nothing. Raises Failure if there is none in time."""
+    """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
     end = host.monotonic() + session.seconds
     while True:
         status: Status = fetch(session)  # type: ignore[assignment]
@@ -156,7 +161,7 @@ def wait_until_none(session: Session, host: Host, find: Callable[[Status], str |
 
 
 def problem(status: Status) -> str | None:
-    """Why this node does not work yet."""
+    """Return why this node is not healthy yet, or None."""
     own = turns.member(status, status["node"])
     if own is None:
         return f"{status['node']} is not a member"
@@ -166,7 +171,7 @@ def problem(status: Status) -> str | None:
 
 
 def danger(status: Status) -> str | None:
-    """Why this host must not stop."""
+    """Return why it is unsafe to stop this node, or None."""
     if not status["writable"]:
         return f"the cluster cannot write: {status.get('reason')}"
     if status["node"] not in status["must_not_stop"]:

@@ -1,4 +1,4 @@
-"""`Host`: what `raftctl reboot` has to know about this host, and does to it."""
+"""The operating system interface of `raftctl reboot` and `raftctl restart`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NOT_OURS = (".dpkg-old", ".dpkg-dist", ".dpkg-new", ".dpkg-tmp", "~")
 class Host:
     def __init__(self) -> None:
         self._files: dict[Path, int] = {}
-        """They are locked as long as they are open, at most until raftctl ends."""
+        """Open lock files. Each lock lasts until its file is closed or raftctl exits."""
 
     def time(self) -> float:
         return time.time()
@@ -44,7 +44,7 @@ class Host:
         return _NEEDS_REBOOT.exists()
 
     def is_alone(self) -> bool:
-        """Whether no other `raftctl reboot` works on this host. If so, others wait for this one."""
+        """Take this host's reboot lock. Return False if another reboot or restart holds it."""
         try:
             fcntl.flock(self._open(_LOCK), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -52,7 +52,7 @@ class Host:
         return True
 
     def is_installing(self) -> bool:
-        """Whether apt or dpkg works. If not, it cannot begin before `allow_installing`."""
+        """Return whether apt or dpkg is running. If not, block them until `allow_installing`."""
         if not _PACKAGES.exists():
             return False
         try:
@@ -66,11 +66,11 @@ class Host:
             os.close(self._files.pop(_PACKAGES))
 
     def inhibitors(self) -> str:
-        """logind's list, as JSON. Empty if there is no logind."""
+        """Return logind's inhibitor locks as JSON, or an empty string if there is no logind."""
         return _output("busctl", "--json=short", "call", *_LOGIND, "ListInhibitors")
 
     def busy_services(self) -> str:
-        """What `systemctl show` says about the services that have work to do."""
+        """Return `systemctl show` output for services that are starting, running or stopping."""
         states, names = "activating,running,deactivating", "Id,InvocationID,ExecCondition"
         return _output("systemctl", "show", f"--state={states}", f"--property={names}", "*.service")
 
@@ -80,12 +80,11 @@ class Host:
         return self._files[path]
 
     def comes_back(self) -> bool:
-        """Whether the timer runs after a reboot, and gives the turn back."""
+        """Return whether the timer that releases the turn after a reboot is enabled."""
         return _run("systemctl", "--quiet", "is-enabled", TIMER) == 0
 
     def failing_check(self) -> str | None:
-        """Run the programs in `CHECKS` in the order of their names. Returns what is wrong with the
-        first one that fails."""
+        """Run the programs in `CHECKS` in alphabetical order, and describe the first failure."""
         files = sorted(CHECKS.iterdir()) if CHECKS.is_dir() else []
         for file in files:
             if file.name.startswith(".") or file.name.endswith(_NOT_OURS) or file.is_dir():
@@ -102,7 +101,7 @@ class Host:
             raise Failure(f"{unit} has not started again: `journalctl -e -u {unit}` shows why")
 
     def is_stopping(self) -> bool:
-        """Whether this host reboots already. Services can delay that: systemd-inhibit(1)."""
+        """Return whether a shutdown has begun, or is being delayed by systemd-inhibit(1)."""
         return _is_preparing() or _is_shutting_down()
 
     def reboot(self) -> None:
@@ -125,8 +124,9 @@ def _is_shutting_down() -> bool:
 
 
 def _run(*command: str) -> int:
-    """The status of a command. All that it prints goes to standard error, because raftctl may print
-    JSON."""
+    """Run a command and return its exit status.
+
+    Its output goes to standard error, because raftctl may be printing JSON."""
     try:
         return subprocess.run(  # noqa: S603 - our own words, or an administrator's program
             command, stdin=subprocess.DEVNULL, stdout=2, check=False

@@ -21,9 +21,9 @@ FREE_IT = f"`raftctl kv delete {REBOOT}` lets other hosts reboot"
 
 
 def read(session: Session, *, stale: bool = False) -> Turn | None:
-    """Who has the turn. If not `stale`, this node has all that was committed before the call.
+    """Return the current turn, or None if no host has it. Raises Failure.
 
-    Raises Failure."""
+    Unless the read is `stale`, this node has then applied everything committed before the call."""
     asked = {"key": _KEY, "limit": 1, "stale": stale, "timeout_ms": session.timeout_ms}
     events: list[Event] = session.call(f"{KV}.History", asked)["events"]
     value = events[0].get("value") if events else None
@@ -37,7 +37,7 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
 
 
 def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> bool:
-    """Returns False if somebody has changed the turn since it was `before`. Raises Failure."""
+    """Take the turn. Return False if it has changed since it was `before`. Raises Failure."""
     put: dict[str, object] = {"put": _KEY, "value": encoding.wire(reboots.encode(turn))}
     if lease:
         put["lease"] = lease
@@ -45,7 +45,7 @@ def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> b
 
 
 def give_back(session: Session, turn: Turn) -> None:
-    """Nothing happens if somebody has changed the turn. Raises Failure."""
+    """Release the turn, unless it has changed since it was read. Raises Failure."""
     _change(session, turn.revision, {"delete": _KEY})
 
 
@@ -63,7 +63,7 @@ def member(status: Status, name: str) -> Member | None:
 
 
 def describe(turn: Turn, status: Status) -> str:
-    """Who has the turn, since when, and what it waits for."""
+    """Describe which host has the turn, since when, and what it is waiting for."""
     since = units.moment(turn.since_ms)
     if turn.boot == reboots.NO_BOOT:
         return f"{turn.node} has been restarting its node since {since}"
@@ -82,7 +82,7 @@ def _state(turn: Turn, status: Status) -> str:
 
 
 def is_in_use(turn: Turn, status: Status) -> bool:
-    """A host that is no longer a member does not come back, so its turn is free."""
+    """Return whether the turn's holder is still a member. The turn of a removed host is free."""
     return member(status, turn.node) is not None
 
 
@@ -91,7 +91,7 @@ def agreed_ms(status: Status, own_ms: int) -> int:
 
 
 def warn(session: Session, answer: dict[str, Any], own_ms: int) -> dict[str, Any]:
-    """The daemon's status, with a warning about a host that has the turn for too long."""
+    """Return the daemon's status, with a warning added if a host has had the turn for too long."""
     status: Status = answer  # type: ignore[assignment]
     try:
         turn = read(session, stale=True)

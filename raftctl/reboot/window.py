@@ -1,4 +1,4 @@
-"""`Window`: the hours of the day in which hosts may reboot."""
+"""The maintenance window: the hours of the day in which hosts may reboot."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _DAY = 24 * 60
 
 
 class Window(NamedTuple):
-    """Minutes after midnight, local time. It may begin before midnight and end after it."""
+    """A daily window, in minutes after midnight in local time. It may span midnight."""
 
     begin: int
     end: int
 
     def contains(self, seconds: float) -> bool:
-        """`seconds` is Unix time."""
+        """Return whether the Unix time `seconds` is inside the window."""
         local = time.localtime(seconds)
         minute = local.tm_hour * 60 + local.tm_min
         if self.begin <= self.end:
@@ -33,7 +33,7 @@ class Window(NamedTuple):
 
 
 def parse(text: str) -> Window:
-    """Raises click.BadParameter."""
+    """Parse HH:MM-HH:MM or "never". Raises click.BadParameter."""
     if text.lower() == _NEVER:
         return Window(0, 0)
     if match := _PATTERN.fullmatch(text):

@@ -1,4 +1,4 @@
-"""`unfinished`: work on this host that a reboot must wait for: inhibitors and jobs."""
+"""Finds work on this host that a reboot must wait for: inhibitor locks and running jobs."""
 
 from __future__ import annotations
 
@@ -19,16 +19,19 @@ _ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
 
 
 def unfinished(session: Session, host: Host) -> Iterator[str]:
-    """One sentence for each. A job that has itself asked for the reboot does not count. Raises
-    Failure."""
+    """Yield a message for each inhibitor lock or job that blocks a reboot. Raises Failure.
+
+    A job that requested the reboot itself is ignored."""
     yield from _inhibitors(host.inhibitors())
     for name in (*_services(host.busy_services()), *_commands(session)):
         yield f"the job {name} runs on this host"
 
 
 def _inhibitors(answer: str) -> Iterator[str]:
-    """`systemctl reboot --check-inhibitors=yes` would also refuse while a user is logged in, such
-    as the one who has typed sudo."""
+    """Yield a message for each inhibitor lock that blocks a shutdown.
+
+    `systemctl reboot --check-inhibitors=yes` is no substitute: it also refuses while a user is
+    logged in, such as the one who ran sudo."""
     for what, who, why, mode, _, pid in json.loads(answer)["data"][0] if answer else ():
         if "shutdown" in what.split(":") and mode.startswith("block"):
             yield f'"{who}" (process {pid}) inhibits a shutdown: {why}'
@@ -48,7 +51,7 @@ def _commands(session: Session) -> Iterator[str]:
         except Failure as failure:
             if failure.code != ExitCode.FAILED:
                 raise
-            continue  # the key has no run
+            continue  # the key is not a job record
         if run and losses.is_alive(run) and run.process.partition(":")[2] not in _ancestors():
             yield name
 

@@ -1,4 +1,4 @@
-"""`live` and `printed` show the frames of `raftctl top`: on one screen, or one after the other."""
+"""Displays the frames of `raftctl top`: redrawn on one screen (`live`) or in turn (`printed`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`Terminal`: the alternate screen and the keyboard. It restores both, also after a signal."""
+"""Manages the alternate screen and the keyboard mode, and restores both, even after a signal."""
 
 from __future__ import annotations
 
@@ -16,11 +16,13 @@ from rich.console import Console, RenderableType
 
 _INPUT = 0
 _LOOK_INTERVAL = 0.1
-"""Seconds between two looks at the size."""
+"""Seconds between checks of the terminal size."""
 
 
 class Terminal:
-    """`size` returns columns and rows. Raises KeyboardInterrupt when it is time to end."""
+    """A full-screen terminal session. Raises KeyboardInterrupt when the user or a signal ends it.
+
+    `size` returns the number of columns and rows."""
 
     def __init__(self, console: Console, size: Callable[[], tuple[int, int]]) -> None:
         self._console = console
@@ -41,7 +43,7 @@ class Terminal:
             self._modes.close()
 
     def show(self, draw: Callable[[tuple[int, int]], RenderableType], seconds: float) -> None:
-        """Show a screen for so long, and draw it again if the size changes."""
+        """Show a screen for `seconds`, and redraw it if the terminal is resized."""
         end, drawn = time.monotonic() + seconds, None
         while drawn is None or time.monotonic() < end:
             if self._is_suspended:
@@ -81,7 +83,9 @@ class Terminal:
 
 
 def _is_in_background() -> bool:
-    """As under timeout(1). The kernel would stop such a process if it used the keyboard."""
+    """Return whether this is a background process, as under timeout(1).
+
+    The kernel would stop such a process if it used the keyboard."""
     try:
         return os.tcgetpgrp(_INPUT) != os.getpgrp()
     except OSError:

@@ -1,4 +1,4 @@
-"""`Reading` is one answer of the daemon. `between` returns the rates and latencies between two."""
+"""Computes rates and latencies from two consecutive readings of the daemon's metrics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Unit(NamedTuple):
 
 
 class Rates(NamedTuple):
-    """None if it is not known, or if nothing happened whose latency could be measured."""
+    """The rates in one interval. A field is None if it is unknown or there were no samples."""
 
     requests_per_second: float | None = None
     unavailable_per_second: float | None = None
@@ -49,7 +49,7 @@ class Reading:
         return {each["labels"][label]: each["value"] for each in self._samples[name]}
 
     def units(self) -> list[Unit]:
-        """Those in trouble come first."""
+        """Return the elected units, with stopped units and units without a standby first."""
         nodes = {s["labels"]["unit"]: s["labels"]["member"] for s in self._samples["unit_holder"]}
         standbys = self.by("unit_standbys", "unit")
         units = [
@@ -60,7 +60,9 @@ class Reading:
 
 
 def between(old: Reading, new: Reading) -> Rates:
-    """Both must be from one connection, and so from one run of the daemon."""
+    """Return the rates between two readings.
+
+    Both must come from the same connection, and therefore from the same daemon process."""
     seconds = new.total("uptime_seconds") - old.total("uptime_seconds")
     if seconds <= 0:
         return Rates()
@@ -84,7 +86,9 @@ def between(old: Reading, new: Reading) -> Rates:
 
 
 def quantile(part: float, buckets: dict[float, float]) -> float | None:
-    """Like Prometheus' histogram_quantile. `buckets` has the number of values up to each bound."""
+    """Estimate a quantile like Prometheus' histogram_quantile.
+
+    `buckets` maps each upper bound to the number of values up to that bound."""
     rank = part * buckets[math.inf]
     lower = below = 0.0
     for bound, count in sorted(buckets.items()):

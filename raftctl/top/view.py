@@ -1,6 +1,6 @@
-"""`screen`: what `raftctl top` shows, cut to the size of the terminal.
+"""Lays out the screen of `raftctl top` to fit the terminal.
 
-All text is a `Text`, so rich never takes a name for markup.
+All text is wrapped in `Text`, so that rich never interprets a name as markup.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _TRENDS = (
     "fsync p99 ms",
     "loop p99 ms",
 )
-"""In the order of `Rates`."""
+"""The labels of the fields of `Rates`, in the same order."""
 _BEFORE_SPARKLINE = 31
 _NAME_WIDTH = 44
 
@@ -66,7 +66,7 @@ def without_daemon(reason: str) -> Group:
 
 
 def sparkline(values: Sequence[float | None], blocks: str) -> str:
-    """From 0 to the largest value. Only 0 gets the lowest block."""
+    """Draw a sparkline scaled from 0 to the largest value. Only 0 gets the lowest block."""
     most = max(filter(None, values), default=1.0)
     return "".join(
         " " if each is None else blocks[math.ceil(each / most * (len(blocks) - 1))]
@@ -86,7 +86,7 @@ def _text(text: object, style: str = "") -> Text:
 
 
 def _table(rows: Sequence[Row], width: int) -> Table:
-    """Columns that do not fit are cut off at the right."""
+    """Build a table, cropping the columns on the right that do not fit into `width`."""
     cells = [[_text(each, style) for each in row] for style, row in rows]
     table = Table.grid()
     for column in zip(*cells, strict=True):
