@@ -135,7 +135,7 @@ def _wait_for_others(probe: int, command: str) -> None:
             fcntl.flock(probe, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return
         time.sleep(_PAUSE_S)
-    sentence = f"{command} has ended, but processes that it has started still have the lock"
+    sentence = f"{command} has exited, but processes that it started still hold the lock"
     with suppress(OSError):
         print(f"raftctl: {sentence}", file=sys.stderr)
     fcntl.flock(probe, fcntl.LOCK_EX)
@@ -160,13 +160,13 @@ class _Guard:
 
     def _guard(self) -> None:
         until = self._lock.until
-        reason = "raftctl itself has failed"
+        reason = "internal error in raftctl"
         try:
             while not self._is_over.is_set():
                 blocking.run(self._lock.wait(1.0))
                 until = self._lock.until
         except LeaseLost as error:
-            reason = f"the lock is lost: {error.reason}"
+            reason = f"the lock was lost: {error.reason}"
         except OSError:
             if not self._is_over.is_set():  # otherwise the main thread has closed the connection
                 raise

@@ -48,8 +48,11 @@ _COMMANDS = {
     "version": "raftctl.commands.version:version",
 }
 _EXAMPLES = """
-raftctl status                    can the cluster write, and what may fail?
-raftctl kv put app/mode blue      set a key, through this host's node
+raftctl status                    show cluster health and fault tolerance
+raftctl doctor                    diagnose problems and suggest fixes
+raftctl units                     show which host runs each service
+raftctl explain nginx             show why nginx last moved to another host
+raftctl kv put app/mode blue      set a key in the replicated store
 raftctl log tail -f               watch entries being committed and applied
 raftctl --node node2 -o json status | jq .writable
 """
@@ -57,9 +60,10 @@ _COMPLETION = "_RAFTCTL_COMPLETE"
 _NOTES = f"""Exit codes:
 {exit_codes.as_help()}
 
-Completion for bash: eval "$({_COMPLETION}=bash_source raftctl)"; zsh and
-fish likewise, with zsh_source and fish_source. RAFTCTL_DEBUG=1 shows where
-an unexpected error came from. Colours: only on a terminal, not with NO_COLOR."""
+To enable completion in bash: eval "$({_COMPLETION}=bash_source raftctl)"
+For zsh or fish, use zsh_source or fish_source instead of bash_source.
+Set RAFTCTL_DEBUG=1 to print a traceback after an unexpected error.
+Output to a terminal is colored unless NO_COLOR is set."""
 
 
 @click.group(
@@ -72,10 +76,14 @@ an unexpected error came from. Colours: only on a terminal, not with NO_COLOR.""
 @click.version_option(__version__, prog_name="raftctl", message="%(prog)s %(version)s")
 @click.pass_context
 def root(ctx: click.Context) -> None:
-    """Show and use a raftd cluster through the daemon on this host.
+    """Monitor and manage a raftd high-availability cluster.
 
-    Choose the daemon with --node, --socket or RAFTD_SOCKET if there are several. Every node can
-    carry out every command.
+    raftd runs each service, floating address (virtual IP) or scheduled job on one host at a time,
+    and fails over to another host if that host fails. The hosts share a replicated key-value store
+    with locks and an etcd-compatible API.
+
+    raftctl connects to the node on this host, which does not have to be the leader. If several
+    nodes run on this host, select one with --node, --socket or RAFTD_SOCKET.
     """
     ctx.ensure_object(Session)
 
@@ -135,7 +143,9 @@ def _told(error: Exception) -> int:
             return _say(f"cannot continue: {error.strerror or error}", ExitCode.FAILED)
     if os.environ.get("RAFTCTL_DEBUG"):
         raise error
-    sentence = f"unexpected: {type(error).__name__}: {error}; RAFTCTL_DEBUG=1 shows where"
+    sentence = (
+        f"unexpected error: {type(error).__name__}: {error}; set RAFTCTL_DEBUG=1 for a traceback"
+    )
     return _fail(sentence, ExitCode.FAILED)
 
 

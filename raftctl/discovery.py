@@ -13,15 +13,15 @@ from raftd.client.errors import NoDaemon, NotAdmitted
 CONFIGURATIONS, DATA = "/etc/raftd", "/var/lib/raftd"
 SET_UP = "run `raftd init --tokens` on the first host of a cluster, and `raftd join` on the others"
 _ELSEWHERE = (
-    "`raftd init` sets one up, or `raftd join`;"
-    f" --socket or {discovery.VARIABLE} name a socket elsewhere"
+    "set one up with `raftd init` or `raftd join`,"
+    f" or specify another socket with --socket or {discovery.VARIABLE}"
 )
 
 
 def find(node: str | None, socket: str | None) -> str:
     """Return the path of the daemon's socket. Raises Failure if there is none, or more than one."""
     if socket == "":
-        raise Failure("--socket '': name the daemon's socket, or leave it out", ExitCode.USAGE)
+        raise Failure("--socket '': specify a socket path, or omit the option", ExitCode.USAGE)
     try:
         return discovery.find(node, socket)
     except ValueError as error:
@@ -29,7 +29,7 @@ def find(node: str | None, socket: str | None) -> str:
     except SeveralDaemons as error:
         raise Failure(_say_which(node, error), ExitCode.USAGE) from None
     except NotAdmitted as error:
-        sentence = f"not permitted to look into {error.path}: ask root"
+        sentence = f"not permitted: cannot access {error.path}; run raftctl as root"
         raise Failure(sentence, ExitCode.NOT_PERMITTED) from None
     except NoDaemon:
         raise _nothing_runs(node) from None
@@ -54,9 +54,9 @@ def _nothing_runs(node: str | None) -> Failure:
     """Return the Failure for a missing node, with systemd's explanation or with setup advice."""
     from raftctl import services  # noqa: PLC0415 - rarely needed
 
-    sentence = "No raftd node runs on this host"
+    sentence = "No raftd node is running on this host"
     if node is not None:
-        sentence = f"{node} does not run on this host"
+        sentence = f"{node} is not running on this host"
     found = services.finding(node)
     if found is None:
         here = ", ".join(discovery.nodes())
@@ -65,13 +65,16 @@ def _nothing_runs(node: str | None) -> Failure:
         )
     what, log_line = found
     if is_fresh():
-        what = f"it is not set up: {SET_UP}. To try a single node: `systemctl start raftd@node1`"
+        what = (
+            f"raftd is not set up: {SET_UP}. To try a single node, run"
+            " `systemctl start raftd@node1`"
+        )
     failure = Failure(f"{sentence}: {what}", ExitCode.NO_DAEMON)
     if log_line:
-        failure.add_note(f"Its last log line: {log_line}")
+        failure.add_note(f"Last log line: {log_line}")
     return failure
 
 
 def _say_which(node: str | None, error: SeveralDaemons) -> str:
-    what = "there are several daemons" if node is None else f"there are two nodes called {node}"
-    return f"{what}; say which: {' or '.join(f'--{name} {value}' for name, value in error.ways)}"
+    what = "several nodes are running" if node is None else f"there are two nodes named {node}"
+    return f"{what}; select one: {' or '.join(f'--{name} {value}' for name, value in error.ways)}"

@@ -33,9 +33,9 @@ def fetch(session: Session, path: Path, at: int | None) -> Backup:
         finally:
             writer.abandon()
     except (KeyError, TypeError, StopIteration):
-        raise Failure("the daemon's answer makes no sense: a piece is missing") from None
+        raise Failure("invalid response from the daemon: part of the snapshot is missing") from None
     except NoBackup as error:
-        raise Failure(f"the snapshot did not arrive completely: {error}; try again") from None
+        raise Failure(f"the snapshot download is incomplete: {error}; try again") from None
     except OSError as error:
         raise Failure(f"cannot write {path}: {error.strerror}") from None
     return about

@@ -32,7 +32,7 @@ def from_wire(text: str) -> bytes:
     try:
         return a2b_base64(text, strict_mode=True)
     except (Error, TypeError, ValueError):
-        raise Failure("the daemon's answer makes no sense: a value is not base64") from None
+        raise Failure("invalid response from the daemon: a value is not base64") from None
 
 
 def argument(word: str, name: str, *, base64: bool) -> bytes:
@@ -62,7 +62,7 @@ def _read(file: str) -> bytes:
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None
     if len(data) > MAX_INPUT_BYTES:
-        raise Failure(f"{file}: a value has at most {MAX_INPUT_BYTES} bytes")
+        raise Failure(f"{file}: the value exceeds the limit of {MAX_INPUT_BYTES} bytes")
     return data
 
 

@@ -32,23 +32,23 @@ class ExitCode(enum.IntEnum):
 
 
 MEANINGS = {
-    ExitCode.OK: "success; also if the reader of a pipe has stopped reading (| head)",
-    ExitCode.FAILED: "failed, for a reason that has no code of its own",
-    ExitCode.USAGE: "wrong command line, or there are several daemons to choose from",
-    ExitCode.NO_DAEMON: "there is no daemon",
+    ExitCode.OK: "success, or the reader of a pipe stopped reading (| head)",
+    ExitCode.FAILED: "general error",
+    ExitCode.USAGE: "invalid command line, or several nodes run here and none was selected",
+    ExitCode.NO_DAEMON: "cannot connect to the daemon",
     ExitCode.NO_QUORUM: "no quorum, no leader, busy, or timed out; nothing was changed",
     ExitCode.NOT_FOUND: "no such key, log entry, member, client, lock, job, service or disk",
-    ExitCode.REFUSED: "refused: unsafe, or impossible at the moment",
-    ExitCode.NOT_PERMITTED: "not permitted",
+    ExitCode.REFUSED: "refused: the operation is unsafe or currently impossible",
+    ExitCode.NOT_PERMITTED: "permission denied",
     ExitCode.COMPARE_FAILED: "compare failed: the key or lock was not as expected",
-    ExitCode.OUTCOME_UNKNOWN: "outcome unknown: it may still be done; look before you try again",
-    ExitCode.NOT_DUE: "once: the job has run already, here or on another host",
-    ExitCode.LOCK_TAKEN: "lock: others had the lock until the time was over (--wait)",
+    ExitCode.OUTCOME_UNKNOWN: "outcome unknown: it may still take effect; check before retrying",
+    ExitCode.NOT_DUE: "once: the job has already run, on this host or another",
+    ExitCode.LOCK_TAKEN: "lock: timed out waiting for the lock (--wait)",
     ExitCode.LOCK_LOST: "lock: the lock was lost, and the command was stopped",
-    ExitCode.CANNOT_RUN: "lock, once: the command cannot be run",
-    ExitCode.NO_COMMAND: "lock, once: there is no such command",
-    ExitCode.INTERRUPTED: "interrupted by Ctrl-C (log tail -f: 0)",
-    ExitCode.CANNOT_TELL: "once: it is not known whether the job may run here",
+    ExitCode.CANNOT_RUN: "lock, once: the command cannot be executed",
+    ExitCode.NO_COMMAND: "lock, once: command not found",
+    ExitCode.INTERRUPTED: "interrupted by Ctrl-C (log tail -f exits with 0)",
+    ExitCode.CANNOT_TELL: "once: cannot determine whether the job may run on this host",
 }
 
 

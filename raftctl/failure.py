@@ -12,7 +12,7 @@ from raftd import __version__
 from raftd.client import errors, protocol
 from raftd.errors import Busy, CallFailed, Invalid, NoQuorum, NotPermitted, Refused
 
-_LOOK = "it may still be done: look before you try again"
+_LOOK = "the change may still take effect: check before retrying"
 
 
 class Failure(Exception):
@@ -44,7 +44,7 @@ def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:
         case errors.NoDaemon():
             code = ExitCode.NO_DAEMON
         case _:
-            sentence = f"the daemon's answer makes no sense: {error}"
+            sentence = f"invalid response from the daemon: {error}"
     if changes and error.sent:
         return Failure(f"{sentence}; {_LOOK}", ExitCode.OUTCOME_UNKNOWN)
     return Failure(sentence, code)
@@ -73,7 +73,7 @@ def of_call_error(error: errors.CallError, method: str, *, changes: bool) -> Fai
     If the call `changes` nothing, an unknown outcome is reported as a missing quorum."""
     name = error.name if changes else error.name.replace(".OutcomeUnknown", ".NoQuorum")
     sentence, code = _SENTENCES.get(name, (_unexpected, ExitCode.FAILED))
-    hint = "; `raftctl status` shows who is missing" if error.name.endswith(".NoQuorum") else ""
+    hint = "; run `raftctl status` to check the members" if error.name.endswith(".NoQuorum") else ""
     return Failure(f"{sentence(_Parameters(error, method))}{hint}", code)
 
 
@@ -112,17 +112,19 @@ def _outcome_unknown(p: _Parameters) -> str:
 
 
 def _unexpected(p: _Parameters) -> str:
-    return f"the daemon answered {p.error}"
+    return f"unexpected error from the daemon: {p.error}"
 
 
 def _not_known(p: _Parameters) -> str:
-    return f"the daemon does not know {p.method}: is it older than this raftctl ({__version__})?"
+    return (
+        f"the daemon does not support {p.method}: it may be older than this raftctl ({__version__})"
+    )
 
 
 def _no_such_state(p: _Parameters) -> str:
     return (
-        f"no state after entry {p['index']}: this node has those after entries"
-        f" {p['first_index']} to {p['last_index']}"
+        f"the state after entry {p['index']} is not available: this node has the states after"
+        f" entries {p['first_index']} to {p['last_index']}"
     )
 
 
@@ -140,7 +142,7 @@ _COMMON: dict[str, _Entry] = {
     "NoQuorum": (lambda p: f"no quorum: {p['reason']}", ExitCode.NO_QUORUM),
     "OutcomeUnknown": (_outcome_unknown, ExitCode.OUTCOME_UNKNOWN),
     "Busy": (
-        lambda p: f"busy: {p['reason']}; nothing was done: try again a little later",
+        lambda p: f"busy: {p['reason']}; nothing was changed: try again later",
         ExitCode.NO_QUORUM,
     ),
     "Invalid": (lambda p: str(p["reason"]), ExitCode.USAGE),
@@ -152,7 +154,7 @@ _SENTENCES: dict[str, _Entry] = {
     **{f"{_KV}.{name}": entry for name, entry in _COMMON.items()},
     **{f"{_LEASES}.{name}": entry for name, entry in _COMMON.items()},
     f"{_LEASES}.Lost": (
-        lambda p: f"lease {p['lease']} is lost: {p['reason']}",
+        lambda p: f"lease {p['lease']} was lost: {p['reason']}",
         ExitCode.NOT_FOUND,
     ),
     f"{_NODE}.NoQuorum": _COMMON["NoQuorum"],
@@ -161,7 +163,7 @@ _SENTENCES: dict[str, _Entry] = {
     f"{_NODE}.Refused": _COMMON["Refused"],
     f"{_SNAPSHOTS}.Refused": _COMMON["Refused"],
     f"{_KV}.NotFound": (
-        lambda p: f"there is no key {p.bytes_of('key')}: `raftctl kv range` lists the keys",
+        lambda p: f"key {p.bytes_of('key')} does not exist: run `raftctl kv range` to list keys",
         ExitCode.NOT_FOUND,
     ),
     f"{_KV}.CompareFailed": (
@@ -169,30 +171,31 @@ _SENTENCES: dict[str, _Entry] = {
         ExitCode.COMPARE_FAILED,
     ),
     f"{_KV}.Trimmed": (
-        lambda p: f"the history before revision {p['first']} is gone (limits.history_bytes)",
+        lambda p: (
+            f"the history before revision {p['first']} has been trimmed (limits.history_bytes)"
+        ),
         ExitCode.NOT_FOUND,
     ),
     f"{_KV}.TooLarge": (
         lambda p: (
-            f"too large: {p['size']} bytes, and the nodes take {p['limit']} at most"
-            " (limits.entry_bytes)"
+            f"too large: {p['size']} bytes exceeds the limit of {p['limit']} (limits.entry_bytes)"
         ),
         ExitCode.FAILED,
     ),
     f"{_NODE}.NoSuchEntry": (_no_such_entry, ExitCode.NOT_FOUND),
     f"{_NODE}.NoSuchMember": (
-        lambda p: f'there is no member "{p["name"]}": `raftctl members` lists them',
+        lambda p: f'member "{p["name"]}" does not exist: run `raftctl members` to list members',
         ExitCode.NOT_FOUND,
     ),
     f"{_SNAPSHOTS}.NoSuchState": (_no_such_state, ExitCode.NOT_FOUND),
     protocol.PROTOCOL_ERROR: (
-        lambda p: f"the daemon did not take the call: {p['reason']}; is it of another version?",
+        lambda p: f"the daemon rejected the call: {p['reason']}; it may be a different version",
         ExitCode.FAILED,
     ),
     protocol.TOO_MANY_CONNECTIONS: (
         lambda p: (
-            f"busy: the daemon has all {p['limit']} connections that it may have"
-            " (limits.connections); try again a little later"
+            f"busy: the daemon has reached its limit of {p['limit']} connections"
+            " (limits.connections); try again later"
         ),
         ExitCode.NO_QUORUM,
     ),
@@ -201,7 +204,7 @@ _SENTENCES: dict[str, _Entry] = {
         ExitCode.NOT_PERMITTED,
     ),
     protocol.INVALID_PARAMETER: (
-        lambda p: f"the daemon does not accept {p['parameter']} of {p.method}",
+        lambda p: f"the daemon rejected the parameter {p['parameter']} of {p.method}",
         ExitCode.USAGE,
     ),
     protocol.METHOD_NOT_FOUND: (_not_known, ExitCode.FAILED),

@@ -23,7 +23,7 @@ def of(status: Status) -> list[Finding]:
         return status["findings"]
     found, warnings = [], []
     if not status["writable"]:
-        cause = f"cannot write: {status.get('reason') or 'the node does not say why'}"
+        cause = f"cannot write: {status.get('reason') or 'the node reports no reason'}"
         found.append(make("no-quorum", CRITICAL, "cluster", cause, "raftctl status"))
         found[0]["blocks_reboot"] = True
     for member in status["members"]:
@@ -31,7 +31,7 @@ def of(status: Status) -> list[Finding]:
         journal = f"journalctl -e -u raftd@{name}"
         if problem or not member["reachable"]:
             code = "member-problem" if member["reachable"] else "member-down"
-            found.append(make(code, WARNING, name, problem or "does not answer", journal, name))
+            found.append(make(code, WARNING, name, problem or "does not respond", journal, name))
         warnings += [
             make("member-warning", WARNING, name, w, journal, name) for w in member["warnings"]
         ]

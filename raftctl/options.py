@@ -53,7 +53,7 @@ def _global_options() -> list[click.Option]:
         click.Option(
             ["--node"],
             metavar="NAME",
-            help="Use the node NAME of this host.",
+            help="Connect to the node NAME on this host.",
             shell_complete=_complete_nodes,
             callback=_keep,
             expose_value=False,
@@ -61,7 +61,7 @@ def _global_options() -> list[click.Option]:
         click.Option(
             ["--socket"],
             metavar="PATH",
-            help=f"Use the daemon with this socket. [env: {discovery.VARIABLE}]",
+            help=f"Connect to the node at this socket. [env: {discovery.VARIABLE}]",
             type=click.Path(),
             callback=_keep,
             expose_value=False,
@@ -69,7 +69,7 @@ def _global_options() -> list[click.Option]:
         click.Option(
             ["-o", "--output"],
             type=click.Choice(["table", "json"], case_sensitive=False),
-            help="A table for people (default), or JSON in lines.",
+            help="Print a table (default), or one JSON object per line.",
             callback=_keep,
             expose_value=False,
         ),
@@ -77,7 +77,7 @@ def _global_options() -> list[click.Option]:
             ["--timeout"],
             type=_seconds,
             metavar="TIME",
-            help=f"Give up after this long ({DEFAULT_TIMEOUT:g}s).",
+            help=f"Time out after TIME (default: {DEFAULT_TIMEOUT:g}s).",
             callback=_keep,
             expose_value=False,
         ),
@@ -135,7 +135,7 @@ class Runner(Command):
         ctx.allow_interspersed_args = False  # options end at the next argument
         before, rest = self._split(ctx, args)
         if before[-1:] == ["--"]:
-            raise click.UsageError("NAME is missing: it comes before --.", ctx)
+            raise click.UsageError("NAME is missing: specify it before --.", ctx)
         if rest:
             name, *others = rest
             between, command = self._split(ctx, others)
@@ -218,7 +218,7 @@ def exactly_one(**given: object) -> str:
     names = [name for name, value in given.items() if value is not None and value is not False]
     if len(names) != 1:
         ways = " or ".join(_spelled(name) for name in given)
-        raise click.UsageError(f"Give exactly one of: {ways}.")
+        raise click.UsageError(f"Specify exactly one of: {ways}.")
     return names[0]
 
 

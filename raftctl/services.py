@@ -15,9 +15,9 @@ PATIENCE_S = 1.0
 _LONGEST = 160
 _DIRECTORY = "/etc/raftd"
 _FINDINGS = {
-    "failed": "{unit} has failed: `journalctl -u {unit}` says why",
-    "activating": "{unit} is starting: `journalctl -u {unit}` shows how far it is",
-    "inactive": "{unit} is stopped: `systemctl start {unit}` starts it",
+    "failed": "{unit} has failed: run `journalctl -u {unit}` for details",
+    "activating": "{unit} is starting: run `journalctl -u {unit}` to see its progress",
+    "inactive": "{unit} is stopped: run `systemctl start {unit}` to start it",
 }
 """The message for each state of a unit, most severe first."""
 

@@ -48,7 +48,7 @@ def no_command(path: str, name: str, commands: Sequence[str]) -> str:
         meant = ""
     if not meant and (close := begun or get_close_matches(name, commands, n=1)):
         meant = f"{group} {close[0]}".strip()
-    return f"There is no command '{name}'{_hint(f'{program} {meant}' if meant else '')}"
+    return f"Unknown command '{name}'{_hint(f'{program} {meant}' if meant else '')}"
 
 
 def no_option(name: str, options: Sequence[str]) -> str:
@@ -57,7 +57,7 @@ def no_option(name: str, options: Sequence[str]) -> str:
     Leading dashes are ignored in the comparison; otherwise --ttl would resemble --output."""
     bare = {option.lstrip("-"): option for option in options}
     close = get_close_matches(name.lstrip("-"), bare, n=1)
-    return f"There is no option '{name}'{_hint(bare[close[0]] if close else '')}"
+    return f"Unknown option '{name}'{_hint(bare[close[0]] if close else '')}"
 
 
 def _hint(meant: str) -> str:

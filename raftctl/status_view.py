@@ -83,9 +83,9 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     if status["writable"]:
         writable = Cell("yes", "good")
     else:
-        writable = Cell(f"NO: {status.get('reason') or 'the node does not say why'}", "bad")
+        writable = Cell(f"NO: {status.get('reason') or 'the node reports no reason'}", "bad")
     if status.get("joint"):
-        quorum += "; the voters are being changed"
+        quorum += "; a membership change is in progress"
     answers = [
         ("Can write", writable),
         ("Leader", Cell(leader(status, now_ms), "" if status.get("leader") else "bad")),

@@ -52,7 +52,7 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
     unit = f"raftd@{name}"
     state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
     if failure.code == ExitCode.NO_QUORUM or state == "active":
-        cause = f"its process exists, but is frozen, overloaded or waits for its disk: {failure}"
+        cause = f"the process exists, but is frozen, overloaded or blocked on disk I/O: {failure}"
         yield make("node-silent", CRITICAL, name, cause, f"systemctl restart {quote(unit)}")
         return
     # Reading the data directory locks it, which would make a concurrent start fail.
@@ -65,16 +65,18 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
             cause = f"{unit} has failed ({services.state(unit, 'Result')})"
             command = f"systemctl restart {quote(unit)}"
         if line := services.last_line(unit):
-            cause += f"; its last log line: {line}"
+            cause += f"; last log line: {line}"
     else:
-        cause, command = "it does not run", f"raftd run --config {quote(str(file))}"
+        cause, command = "the node is not running", f"raftd run --config {quote(str(file))}"
     yield make("node-down", CRITICAL, name, cause, command)
 
 
 def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
     try:
         if file.parent == SYSTEM_DIRECTORY and os.geteuid() != 0:
-            yield make("not-checked", WARNING, name, "its files need root", "sudo raftctl doctor")
+            yield make(
+                "not-checked", WARNING, name, "only root can check its files", "sudo raftctl doctor"
+            )
             return
         status, shown, error = _raftd("check-config", file)
         if status:
@@ -86,7 +88,7 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
         if "own_keys" in settings and not (directory / "keys").exists():
             place = settings.get("advertise", "").removeprefix("tls+tcp://")
             cause = (
-                f"{directory} was wiped, or its disk is not mounted. If the data are gone, run"
+                f"{directory} was wiped, or its disk is not mounted. If the data is lost, run"
                 f" `raftctl members remove {name}` and `raftctl members add {name} {place}` on"
                 " another member, and `raftd join` here"
             )
@@ -101,7 +103,7 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
 def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
     path = quote(str(directory))
     if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
-        cause = f"its disk has {units.size(free)} left"
+        cause = f"its disk has only {units.size(free)} free"
         yield make("disk-full", WARNING, name, cause, f"df -h {path}")
     if reads_data and any(directory.iterdir()):
         status, _, error = _raftd("inspect", directory)

@@ -76,5 +76,5 @@ def put(
     until_ms = int((time.time() + left) * 1000)
     words = f", exists until {units.moment(until_ms)}"
     if held["ttl_ms"] > ttl * 1000:
-        words += f": {units.duration(held['ttl_ms'])} is the shortest time"
+        words += f": the minimum TTL is {units.duration(held['ttl_ms'])}"
     return answer, lease | {"ttl_ms": held["ttl_ms"], "until_ms": until_ms}, words

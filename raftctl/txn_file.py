@@ -57,7 +57,7 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
     except RecursionError:
         sentence = f"{file} is not JSON: it is nested too deeply"
     except ValueError:
-        sentence = f"{file} is not JSON: a number is far too large"
+        sentence = f"{file} is not JSON: a number is too large"
     raise Failure(sentence, ExitCode.USAGE)
 
 
@@ -67,7 +67,7 @@ class _Reader:
 
     def txn(self, given: object, where: str) -> dict[str, Any]:
         if not isinstance(given, tuple):
-            raise _Wrong(where, 'write one object with "compare", "then" and "otherwise"')
+            raise _Wrong(where, 'expected one object with "compare", "then" and "otherwise"')
         return self._fields(given, where, _LISTS)
 
     def _compare(self, given: object, where: str) -> dict[str, Any]:
@@ -82,9 +82,9 @@ class _Reader:
         kind = _one_of(tuple(_GOES_WITH), found, where)
         for name, value in found.items():
             if name not in {kind, *_GOES_WITH[kind]}:
-                raise _Wrong(f"{where}.{name}", f'does not go with "{kind}"; remove it')
+                raise _Wrong(f"{where}.{name}", f'cannot be used with "{kind}"; remove it')
             if name in {"lease", "limit"} and value < 1:
-                raise _Wrong(f"{where}.{name}", f"is {value}; write 1 or more, or leave it out")
+                raise _Wrong(f"{where}.{name}", f"is {value}; specify 1 or more, or omit it")
         if kind == "put" and "value" not in found:
             raise _Wrong(where, '"put" needs "value"')
         if "limit" in found and "prefix" not in found:
@@ -94,20 +94,20 @@ class _Reader:
     def _fields(self, given: object, where: str, known: tuple[str, ...]) -> dict[str, Any]:
         """Validate the fields of an object. Drop null and false, which equal an absent field."""
         if not isinstance(given, tuple):
-            raise _Wrong(where, f"is {_shown(given)}; write an object in braces")
+            raise _Wrong(where, f"is {_shown(given)}; expected an object in braces")
         found: dict[str, Any] = {}
         for name, value in given:
             if name not in known:
                 raise _Wrong(where, f"unknown field {_shown(name)}; {_advice(name, known)}")
             if name in found:
-                raise _Wrong(f"{where}.{name}", "given twice; keep one")
+                raise _Wrong(f"{where}.{name}", "duplicate field; remove one")
             found[name] = None if value is None else self._value(name, value, f"{where}.{name}")
         return {name: each for name, each in found.items() if each is not None}
 
     def _value(self, name: str, value: Any, where: str) -> object:
         def demand(holds: bool, what: str) -> None:
             if not holds:
-                raise _Wrong(where, f"is {_shown(value)}; write {what}")
+                raise _Wrong(where, f"is {_shown(value)}; expected {what}")
 
         if name == "txn":
             return self.txn(value, where)
@@ -124,7 +124,7 @@ class _Reader:
         if name == "is":
             demand(value in _SIGNS, f"one of {_listed(_SIGNS)}")
         else:
-            demand(type(value) is int, "an integer, without quotes or a point")
+            demand(type(value) is int, "an integer, without quotes or a decimal point")
             demand(-(2**63) <= value < 2**63, "an integer of at most 64 bits")
         return value
 
@@ -134,13 +134,13 @@ class _Reader:
         try:
             return encoding.wire(encoding.argument(text, where, base64=True))
         except (click.UsageError, UnicodeError):
-            raise _Wrong(where, f"{_shown(text)} is not base64, which --base64 demands") from None
+            raise _Wrong(where, f"{_shown(text)} is not base64, which --base64 requires") from None
 
 
 def _one_of(names: tuple[str, ...], found: dict[str, Any], where: str) -> str:
     given = tuple(name for name in names if name in found)
     if len(given) > 1:
-        raise _Wrong(where, f"has {_listed(given)}; write an object for each")
+        raise _Wrong(where, f"has {_listed(given)}; use a separate object for each")
     if not given:
         choices = _listed(names).replace('"absent"', '"absent": true')
         raise _Wrong(where, f"needs one of {choices}")

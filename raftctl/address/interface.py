@@ -27,7 +27,7 @@ def choose(wanted: Wanted, kernel: Kernel) -> Place:
         if each.ip == ip:
             raise CannotHave(
                 f"{ip} is already configured on {_name(kernel, each.interface)}: remove it from the"
-                " network configuration of this host, because another one may get it"
+                " network configuration of this host, because it can move to another host"
             )
     matching = sorted({each.interface for each in own if ip in each.network})
     index = kernel.index(wanted.interface) if wanted.interface else None
@@ -60,12 +60,12 @@ def _only(matching: list[int], wanted: Wanted, kernel: Kernel) -> int:
         case []:
             raise CannotHave(
                 f"no interface of this host has an address in the network of {wanted.ip}. If that"
-                f" is right, add the name of one to that of the service, as in {unit}-eth1"
+                f" is intended, append an interface to the service name, as in {unit}-eth1"
             )
     names = sorted(_name(kernel, index) for index in matching)
     raise CannotHave(
-        f"{' and '.join(names)} have addresses in the network of {wanted.ip}: add the name of one"
-        f" to that of the service, as in {unit}-{names[0]}"
+        f"{' and '.join(names)} have addresses in the network of {wanted.ip}: append one of these"
+        f" interfaces to the service name, as in {unit}-{names[0]}"
     )
 
 

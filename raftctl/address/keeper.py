@@ -76,7 +76,7 @@ class Keeper:
         if not self._is_withdrawn:
             self._kernel.withdraw(self._ip, self._place.interface)
             self._is_withdrawn, self.is_added, self._due = True, False, now
-            self._warn(f"{self._ip} is withdrawn: its agent has not confirmed the lock in time")
+            self._warn(f"removed {self._ip}: the agent did not confirm the lock in time")
         return now + WITHDRAWN_S
 
     def _keep(self, now: float) -> float:
@@ -104,7 +104,7 @@ class Keeper:
             self._patience_ends = now + PATIENCE_S
         if now >= self._patience_ends:
             name = link.name if link else "the interface"
-            raise CannotHave(f"{name} is down, so this host cannot have {self._ip}")
+            raise CannotHave(f"cannot assign {self._ip}: {name} is down")
         return self._patience_ends
 
     def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
@@ -118,7 +118,7 @@ class Keeper:
             return False
         if others:
             macs = ", ".join(mac.hex(":") for mac in sorted(others))
-            self._warn(f"another host uses {self._ip}, too. Its MAC address is {macs}")
+            self._warn(f"address conflict: another host uses {self._ip} (MAC address {macs})")
             self._next_complaint = now + COMPLAINTS_S
         return bool(others)
 
@@ -127,14 +127,14 @@ class Keeper:
         try:
             is_missing = self._kernel.add(*self._place)
         except OSError as error:
-            raise CannotHave(f"{link.name} refuses {self._ip}: {error.strerror}") from error
+            raise CannotHave(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
         if is_missing and self.is_added:
             self._removals += 1
             if self._removals > MOST_REMOVALS:
-                raise CannotHave(f"something removes {self._ip} from {link.name} again and again")
+                raise CannotHave(f"another program keeps removing {self._ip} from {link.name}")
             self._warn(f"{self._ip} was removed from {link.name}, and has been added again")
         if self._is_withdrawn:
-            self._warn(f"{self._ip} is back: this host still has the lock")
+            self._warn(f"restored {self._ip}: this host still holds the lock")
         self._is_withdrawn, self.is_added = False, True
         return is_missing
 
@@ -145,7 +145,7 @@ class Keeper:
             if self._time_left() > 0:
                 self._neighbours.announce(link)
         except OSError as error:
-            self._warn(f"{self._ip} cannot be announced on {link.name}: {error.strerror}")
+            self._warn(f"cannot announce {self._ip} on {link.name}: {error.strerror}")
         self._next_announcement = now + GAPS_S[self._gap]
         if self._gap < len(GAPS_S) - 1:
             self._gap += 1

@@ -64,7 +64,7 @@ def _keep(name: str) -> None:
     place = choose(wanted, kernel)
     link = kernel.link(place.interface)
     if link is None:
-        raise CannotHave("the interface has just vanished")
+        raise CannotHave("the interface no longer exists")
     neighbours = Neighbours(wanted.ip, link)
     keeper = Keeper(
         place,

@@ -40,18 +40,18 @@ def parse(text: str) -> Wanted:
     # Each address has one canonical name. Otherwise two hosts could hold it under different locks.
     usual = f"{type(ip)(int(ip))}/{network.prefixlen}"
     if f"{address}/{length}" != usual:
-        raise _wrong(f"write {_unit(usual.replace('/', '-'))} instead of {address}-{length}")
+        raise _wrong(f"use {_unit(usual.replace('/', '-'))} instead of {address}-{length}")
     if reason := _unusable(ip, network):
-        raise _wrong(f"{ip} is {reason}, so no host can have it")
+        raise _wrong(f"{ip} is {reason}, so it cannot be a floating address")
     return Wanted(ip, network, interface.replace("/", "-"))
 
 
 def _unusable(ip: Address, network: Network) -> str:
     if ip.is_multicast or ip.is_loopback or ip.is_unspecified:
-        return "no address of a single host"
+        return "a multicast, loopback or unspecified address"
     if network.num_addresses > 2:
         if ip == network.network_address:
-            return f"the address of the network {network} itself"
+            return f"the network address of {network}"
         if ip.version == 4 and ip == network.broadcast_address:
             return f"the broadcast address of the network {network}"
     return ""

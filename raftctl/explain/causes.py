@@ -26,17 +26,17 @@ class Cause(NamedTuple):
 
 
 _PLANNED = {
-    "transfer": "handed leadership over on request (raftctl leader transfer)",
+    "transfer": "transferred leadership on request (raftctl leader transfer)",
     "stopped": "was stopped or restarted cleanly",
     "drained": "was drained (raftctl drain, or raftctl reboot)",
-    "priority": "handed leadership to a member with a higher priority",
+    "priority": "transferred leadership to a member with a higher priority",
     "removed": "was removed from the voters",
-    "new-address": "handed leadership over because its address was changed",
+    "new-address": "transferred leadership because its address was changed",
 }
 _HALF_WORKING = {
     "wrong-state": "the state of {node} cannot be trusted: {text}",
-    "stuck": "{node} could not apply its entries, and handed over",
-    "unreachable": "the other members could not connect to {node}, so it handed over",
+    "stuck": "{node} could not apply its log entries, and transferred leadership",
+    "unreachable": "the other members could not connect to {node}, so it transferred leadership",
     "no-progress": "{node} stepped down, because {text}",
     "slow": "{node} transferred leadership, because {text}",
 }
@@ -53,13 +53,18 @@ def cause_of(records: Records, leader: str, term: int) -> Cause:
     if leader in records.missing:
         remedy += "; raftctl doctor; raftctl explain"
     if any(each.reason == "transfer" for each in records.find(term, "leader-lost")):
-        return Cause("handed-over", (leader,), f"{leader} handed over", remedy, f"why: {gap}")
+        return Cause(
+            "handed-over", (leader,), f"{leader} transferred leadership", remedy, f"why: {gap}"
+        )
     if end is not None:
         return _ended(end)
     if not records.find(term, "leader-lost"):
         return Cause("unknown", (), "not recorded", remedy, f"why the term ended: {gap}")
-    unknown = "whether it was killed, frozen or partitioned: only its own record can tell"
-    text = f"the leader {leader} fell silent, and {records.missing.get(leader, 'has no record')}"
+    unknown = "whether it was killed, frozen or partitioned: only its own events can show that"
+    text = (
+        f"the leader {leader} stopped sending heartbeats, and"
+        f" {records.missing.get(leader, 'has no record')}"
+    )
     return Cause("silent", (leader,), text, remedy, unknown)
 
 
@@ -72,16 +77,16 @@ def _ended(end: Event) -> Cause:
     node = end.node
     remedy = f"on {node}: {_journal(node)}"
     if end.kind == "failed":
-        return Cause("failed", (node,), f"raftd on {node} ended with an error: {end.text}", remedy)
+        return Cause("failed", (node,), f"raftd on {node} exited with an error: {end.text}", remedy)
     if end.kind == "stopping" or end.reason == "clean":
         return Cause("stopped", (node,), f"{node} {_PLANNED['stopped']}")
     if end.reason == "host-reset":
-        text = f"raftd on {node} ended without a clean stop, and its host has booted since"
-        unknown = "whether the host lost power, crashed or was reset, or raftd was killed before"
+        text = f"raftd on {node} did not shut down cleanly, and its host has rebooted since"
+        unknown = "whether the host lost power, crashed or was reset, or raftd was killed earlier"
         return Cause("host-reset", (node,), text, f"on {node}: journalctl -b -1 -e", unknown)
     text = f"raftd on {node} was killed or crashed"
     text += "; its host kept running" if end.reason == "killed" else ""
-    unknown = "what ended it (a signal, the OOM killer, the watchdog), and whether it hung before"
+    unknown = "what killed it (a signal, the OOM killer, the watchdog), and whether it hung first"
     return Cause("killed", (node,), text, remedy, unknown)
 
 
@@ -98,7 +103,7 @@ def _stepped_down(records: Records, end: Event) -> Cause:
         return _frozen(end)
     if reason == "no-quorum" and end.silent:
         return _no_quorum(records, end)
-    unknown = f"why: {node} recorded no fault. It cannot see that its own machine was suspended"
+    unknown = f"why: {node} recorded no fault. A node cannot detect that its machine was suspended"
     return Cause("unknown", (), f"{node} was replaced", f"on {node}: {_journal(node)}", unknown)
 
 
@@ -109,7 +114,7 @@ def _frozen(end: Event) -> Cause:
         (node,),
         f"raftd on {node} was frozen: it did not run for at least {duration(end.paused_ms)}",
         f"on {node}: journalctl -k; head /proc/pressure/*",
-        "what held it up (SIGSTOP, a paused machine, swapping, no CPU time, blocking I/O)",
+        "what blocked it (SIGSTOP, a paused machine, swapping, CPU starvation, blocking I/O)",
     )
 
 
@@ -127,8 +132,8 @@ def _disk(records: Records, end: Event) -> Cause:
     later = records.after(began) if began else []
     over = next((each for each in later if each.kind in {"disk-recovered", "started"}), None)
     if end.paused_ms and over and 2 * end.paused_ms > over.duration_ms > 0:
-        # To a process that was frozen, its disk looks slow. But a disk can also block a process.
-        return _frozen(end)._replace(unknown=f"what held it up; a write to {path} was under way")
+        # A frozen process sees its disk as slow, but a slow disk can also block a process.
+        return _frozen(end)._replace(unknown=f"what blocked it; a write to {path} was in progress")
     took = duration(over.duration_ms) if over and over.duration_ms else "over an election timeout"
     text = f"the disk of {node} was slow: one write to {path} took {took}"
     return Cause(end.reason, (node,), text, remedy)
@@ -155,7 +160,7 @@ def _no_quorum(records: Records, end: Event) -> Cause:
     parts = [each.text for each in faults]
     unknown = ""
     if absent:
-        unknown = f"whether {', '.join(absent)} stopped, or the network failed: no record says it"
+        unknown = f"whether {', '.join(absent)} stopped or the network failed: neither is recorded"
     if ran:
         others = ", ".join(ran)
         text = f"network partition: {leader} lost contact with {others}, while all kept running"
@@ -163,6 +168,6 @@ def _no_quorum(records: Records, end: Event) -> Cause:
         unknown = unknown or "whether packets were lost in one direction or both: TCP needs both"
         return Cause("partition", (leader, *ran), "; ".join([text, *parts]), remedy, unknown)
     names = ", ".join(end.silent)
-    text = f"{leader} kept running, but lost its quorum: no answer from {names}"
+    text = f"{leader} kept running, but lost its quorum: no response from {names}"
     remedy = f"on {names}: raftctl doctor; raftctl explain"
     return Cause("no-quorum", tuple(end.silent), "; ".join([text, *parts]), remedy, unknown)

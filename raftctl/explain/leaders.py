@@ -40,8 +40,8 @@ def changes(records: Records) -> list[Change]:
         cause = cause_of(records, leaders[last], last)
         evidence = tuple(_evidence(records, last))
         if cause.code == "silent":
-            text = f"no node that answers hears the leader {leaders[last]}"
-            unknown = f"whether it failed, or still leads while {end.node} is partitioned"
+            text = f"no responding node receives heartbeats from the leader {leaders[last]}"
+            unknown = f"whether it failed, or is still the leader while {end.node} is partitioned"
             cause = cause._replace(nodes=(), text=text, unknown=unknown)
         found.append(Change(None, None, end.time_ms, leaders[last], last, cause, None, evidence))
     return found
@@ -92,7 +92,7 @@ def _evidence(records: Records, term: int) -> Iterator[str]:
         elif end.reason.startswith("disk"):
             yield f"{node} stepped down; its own clients had to wait for its disk"
         elif end.reason == "no-quorum":
-            yield f"{node} stepped down after {long} without an answer from a majority"
+            yield f"{node} stepped down after {long} without a response from a majority"
         elif end.kind == "leader-lost" and end.reason != "transfer" and end.duration_ms:
             trouble = f" ({end.text})" if end.text else ""
-            yield f"{node} got no heartbeat from {end.leader} for {long}{trouble}"
+            yield f"{node} received no heartbeat from {end.leader} for {long}{trouble}"

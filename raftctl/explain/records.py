@@ -12,12 +12,13 @@ from raftd.client.protocol import NODE
 _TIMEOUT_MS = 2000
 _STARTS = {
     "first": " with a new data directory",
-    "killed": " after its process had ended without a clean stop",
-    "host-reset": " after its host had gone down without stopping it",
-    "unclean": " without a clean stop before",
+    "killed": " after its previous process exited uncleanly",
+    "host-reset": " after an unclean shutdown of its host",
+    "unclean": " after an unclean shutdown",
 }
 _END_NO_TERM = {"committed", "disk-problem", "disk-recovered", "clone"}
-_DISKS = {"disk-full": "is full", "disk-slow": "does not finish a write"}
+"""The kinds of event that do not end a node's participation in a term."""
+_DISKS = {"disk-full": "is full", "disk-slow": "is stalled on a write"}
 
 
 class Event(NamedTuple):
@@ -92,15 +93,15 @@ def fetch(session: Session) -> Records:
 def sentence(event: Event) -> str | None:
     """Describe an event that concerns the node itself. Return None for the steps of an election."""
     node, long = event.node, duration(event.duration_ms)
-    trouble = _DISKS.get(event.reason, "accepts no writes")
+    trouble = _DISKS.get(event.reason, "rejects writes")
     if event.reason == "disk-slow" and event.paused_ms:
-        return f"{node} did not run for {duration(event.paused_ms)}, during a write"
+        return f"{node} was frozen for {duration(event.paused_ms)} during a write"
     return {
         "started": f"raftd started on {node}{_STARTS.get(event.reason, '')}",
-        "stopping": f"raftd on {node} was told to stop",
-        "failed": f"raftd on {node} ended with an error: {event.text}",
-        "clone": f"{node} saw {event.text} start while the original ran; the copy stopped itself",
+        "stopping": f"raftd on {node} received a stop request",
+        "failed": f"raftd on {node} exited with an error: {event.text}",
+        "clone": f"{node} saw {event.text} start while the original was running; the copy exited",
         "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
         "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
-        "leader-found": f"{node} hears the leader {event.leader} again, after {long}",
+        "leader-found": f"{node} regained contact with the leader {event.leader} after {long}",
     }.get(event.kind)

@@ -18,7 +18,7 @@ from raftd.workloads.services import UNRECORDED
 
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
-_RESET = "its watchdog has reset the host, because a fenced set had not stopped in time"
+_RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
 
 
 def explain_unit(session: Session, unit: str) -> dict[str, Any]:
@@ -26,7 +26,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     known, found = moves.moves(session, unit), records.fetch(session)
     hosts = survey.units(session, stale=True).get(unit, [])
     if not known and not hosts:
-        sentence = f"nothing is known of {unit}: `raftctl units` lists the elected units"
+        sentence = f"no records for {unit}: run `raftctl units` to list the elected units"
         raise Failure(sentence, ExitCode.NOT_FOUND)
     move = known[-1] if known else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
@@ -38,7 +38,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     suspects.update(each.node for each in reset)
     was_reset = move is not None and any(_has_caused(each, move) for each in reset)
     if move is not None and move.node and not (hosts and hosts[0].node == move.node):
-        unknown = f"why {move.node} has lost the lock since: its agent recorded no reason"
+        unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
         suspects.add(move.node)
         evidence += _of_node(found, move.node, move.time_ms, 1 << 62)
     elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
@@ -47,7 +47,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
         evidence += _of_node(found, move.previous, *around)
     elif move is None and runs_on:
-        unknown = f"how it came to {runs_on}: agents of raftd 0.1 record no moves"
+        unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
     journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
     return {
         "unit": unit,

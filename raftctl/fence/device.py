@@ -82,10 +82,10 @@ class Device:
             options, _, identity = struct.unpack("II32s", about)
             # IPMI's driver requires the "V" too, but does not advertise that.
             if not options & _MAGIC_CLOSE and (self._name, identity[:5]) != (IPMI, b"IPMI\0"):
-                return "would stop if this process were killed"
+                return "does not support magic close, so it would stop if this process were killed"
             seconds = self._set_timeout(TIMEOUT_S)
         except OSError as error:
-            return f"refuses a timeout of {TIMEOUT_S} s ({error.strerror})"
+            return f"rejects a timeout of {TIMEOUT_S} s ({error.strerror})"
         if not 0 < seconds <= TIMEOUT_S:
             return f"has a timeout of {seconds} s, not {TIMEOUT_S}"
         shorter = range(SHORT_TIMEOUT_S, TIMEOUT_S)

@@ -66,14 +66,14 @@ def find(name: str, top: str) -> tuple[str, bool]:
     try:
         status = os.stat(path)
     except OSError:
-        raise Unfit(f"there is no {path}: {alternative(name)}", ExitCode.NOT_FOUND) from None
+        raise Unfit(f"{path} does not exist: {alternative(name)}", ExitCode.NOT_FOUND) from None
     if stat.S_ISFIFO(status.st_mode):
         return path, False
     number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
     nowayout = text_of(f"{top}/sys/dev/char/{number}/nowayout").strip()
     if not stat.S_ISCHR(status.st_mode) or not nowayout:
         raise Unfit(
-            f"{path} is not in {_CLASS}: name a device there, such as watchdog0,"
+            f"{path} is not in {_CLASS}: specify a device listed there, such as watchdog0,"
             f" or use raftd-fence@{IPMI} for IPMI"
         )
     if nowayout != "0":
@@ -85,7 +85,7 @@ def _softdog(top: str) -> str:
     for name in names_in(directory := f"{top}{_CLASS}"):
         if text_of(f"{directory}/{name}/identity").strip() == "Software Watchdog":
             return name
-    raise Unfit("softdog has created no device: `dmesg` shows why", ExitCode.NOT_FOUND)
+    raise Unfit("softdog did not create a device: run `dmesg` for details", ExitCode.NOT_FOUND)
 
 
 def _ipmi(top: str) -> str:
@@ -100,7 +100,7 @@ def _ipmi(top: str) -> str:
         )
     parameters = f"{top}/sys/module/{IPMI}/parameters"
     if not os.path.exists(parameters) or not os.path.exists(path := f"{top}/dev/watchdog"):
-        raise Unfit(f"{IPMI} has found no BMC: {alternative(IPMI)}", ExitCode.NOT_FOUND)
+        raise Unfit(f"{IPMI} found no BMC: {alternative(IPMI)}", ExitCode.NOT_FOUND)
     # A BMC rejects a timeout that is shorter than the pretimeout, and the driver only logs that.
     for parameter, usable in (
         ("nowayout", ("N",)),

@@ -39,7 +39,7 @@ def main(argv: Sequence[str], top: str = "") -> int:
         try:
             files = KeeperFiles(top)
         except (BlockingIOError, PermissionError):
-            raise Unfit("another raftd-fence@ service runs, and one is enough") from None
+            raise Unfit("another raftd-fence@ service is running: use only one per host") from None
         load(argv[0], top)
         _keep(Device(argv[0], top), files)
     except Unfit as problem:
@@ -55,7 +55,7 @@ def _keep(device: Device, files: KeeperFiles) -> None:
     keeper = Keeper(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
     _begin(keeper)
     with suppress(OSError):
-        notify(f"READY=1\nSTATUS=has the watchdog {device.path}", TURN_S)
+        notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
     changes: SimpleQueue[frozenset[str]] = SimpleQueue()
     threading.stack_size(_STACK_BYTES)
     threading.Thread(target=_note, args=(changes, files), daemon=True).start()

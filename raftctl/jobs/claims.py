@@ -112,8 +112,8 @@ class Job:
     def _is_due(self, last: Run, now_ms: int) -> bool:
         if jobs.is_in_the_future(last, now_ms, self._every_ms):
             raise Failure(
-                f"the last run began in the future, at {units.moment(last.started_ms)}; if the"
-                f" clocks are right now, use `raftctl kv delete {JOBS}{self._name}`"
+                f"the last run has a start time in the future, {units.moment(last.started_ms)}; if"
+                f" the clocks are now correct, run `raftctl kv delete {JOBS}{self._name}`"
             )
         return now_ms - last.period_began_ms >= self._every_ms
 
@@ -124,7 +124,7 @@ class Job:
         ahead = {each["name"]: each.get("clock_ms") for each in status["members"]}
         ahead_ms = ahead.get(leader or "")
         if ahead_ms is None:
-            raise Failure("no quorum: this node knows of no leader", ExitCode.NO_QUORUM)
+            raise Failure("no quorum: this node has no known leader", ExitCode.NO_QUORUM)
         known = [each for each in ahead.values() if each is not None]
 
         def most_agree(with_ms: int) -> bool:
@@ -136,8 +136,8 @@ class Job:
             return (leaders_ms if is_right else agreed_ms), is_right
         if self._is_close(ahead_ms):
             raise Failure(
-                f"the clock of {leader}, the leader, is not that of most hosts: `raftctl status`"
-                " shows which one is wrong"
+                f"the clock of the leader {leader} disagrees with most hosts: run `raftctl status`"
+                " to see which clock is wrong"
             )
         raise Failure(
             f"the clocks of this host and of {leader} differ by {units.duration(abs(ahead_ms))},"
@@ -202,7 +202,7 @@ def _run(name: str, event: Event) -> Run | None:
             encoding.from_wire(value), event["node"], event["time_ms"], event["revision"]
         )
     except (LookupError, ValueError):
-        sentence = f"the key {JOBS}{name} has no run of a job; `raftctl kv delete` removes it"
+        sentence = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
         raise Failure(sentence) from None
 
 

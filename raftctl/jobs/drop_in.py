@@ -55,7 +55,7 @@ def uninstall(unit: str) -> Path:
     try:
         path.unlink()
     except FileNotFoundError:
-        sentence = f"there is no {path}: this host starts {unit} without asking others"
+        sentence = f"{path} does not exist: this host starts {unit} without consulting the cluster"
         raise Failure(sentence, ExitCode.NOT_FOUND) from None
     except OSError as error:
         raise _cannot("remove", path, error) from None

@@ -65,7 +65,7 @@ def _take_turn(session: Session, host: Host) -> tuple[str, int]:
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
     if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
         _release(session, lease)
-        raise Later("another host was faster")
+        raise Later("another host took the turn first")
     return name, lease
 
 
@@ -98,7 +98,7 @@ def _wait_for_recovery(session: Session, host: Host, unit: str) -> None:
         except Failure as failure:
             if host.monotonic() >= end:
                 why = str(failure).removeprefix("refused: ")
-                raise Failure(f"{unit} was restarted, but does not work: {why}") from None
+                raise Failure(f"{unit} was restarted, but is not healthy: {why}") from None
             session.close()
             host.sleep(1.0)
         else:

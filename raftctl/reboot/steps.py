@@ -51,7 +51,7 @@ class Steps:
 
         `why_not` returns why this host should not reboot now, or None."""
         if not self._host.is_alone():
-            raise Later("another `raftctl reboot` works on this host")
+            raise Later("another `raftctl reboot` is running on this host")
         turn, status = turns.read(self._session), self._status()
         name = status["node"]
         if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
@@ -59,7 +59,7 @@ class Steps:
             turn = None
         ours = turn if turn is not None and turn.node == name else None
         if ours is not None and self._host.is_stopping():
-            raise Later("this host reboots already")
+            raise Later("this host is already rebooting")
         theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
         if theirs is not None and is_overdue(theirs, self._now_ms(status)):
             sentence = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
@@ -84,10 +84,10 @@ class Steps:
         The node has already caught up, because it was able to read the turn."""
         wait_until_none(self._session, self._host, problem)
         if (failure := self._host.failing_check()) is not None:
-            sentence = f"{failure}: no other host may reboot until all in {CHECKS} succeed"
+            sentence = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
             raise Failure(sentence, ExitCode.FAILED)
         self._give_back(turn)
-        self._say("rebooted", f"{turn.node} has rebooted and works: the next host may reboot")
+        self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
 
     def _take(self, before: Turn | None, name: str) -> Turn:
         status = wait_until_none(self._session, self._host, danger)
@@ -99,7 +99,7 @@ class Steps:
         turn = turns.read(self._session)
         if turn is None or turn.node != name:
             self._host.allow_installing()
-            raise Later("another host was faster")
+            raise Later("another host took the turn first")
         return turn
 
     def _reboot(self, turn: Turn) -> None:
@@ -108,7 +108,7 @@ class Steps:
             self._check_idle(turn.node)
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
-            self._say("reboots", f"{turn.node} reboots now")
+            self._say("reboots", f"rebooting {turn.node}")
             self._host.reboot()
         except BaseException:
             if not self._host.is_stopping():
@@ -133,7 +133,7 @@ class Steps:
             return why_needed(self._session, name)
         for each in status["findings"]:
             if each["blocks_reboot"]:
-                return f"{findings.sentence(each)}; `raftctl doctor` says what to do"
+                return f"{findings.sentence(each)}; run `raftctl doctor` for a suggested fix"
         return None
 
     def _give_back(self, turn: Turn) -> None:
@@ -177,5 +177,5 @@ def danger(status: Status) -> str | None:
     if status["node"] not in status["must_not_stop"]:
         return None
     silent = [each["name"] for each in status["members"] if not each["reachable"]]
-    why = f"no answer from {', '.join(silent)}" if silent else "`raftctl status` shows why"
+    why = f"no response from {', '.join(silent)}" if silent else "run `raftctl status` for details"
     return f"the cluster cannot write without {status['node']}: {why}"

@@ -92,24 +92,26 @@ class Host:
             if not os.access(file, os.X_OK):
                 return f"{file} is not executable"
             if status := _run(str(file)):
-                return f"{file} has failed with status {status}"
+                return f"{file} exited with status {status}"
         return None
 
     def restart(self, unit: str) -> None:
         """Restart a systemd unit, and wait until it has started. Raises Failure."""
         if _run("systemctl", "restart", "--", unit) != 0:
-            raise Failure(f"{unit} has not started again: `journalctl -e -u {unit}` shows why")
+            raise Failure(f"{unit} failed to restart: run `journalctl -e -u {unit}` for details")
 
     def is_stopping(self) -> bool:
         """Return whether a shutdown has begun, or is being delayed by systemd-inhibit(1)."""
         return _is_preparing() or _is_shutting_down()
 
     def reboot(self) -> None:
-        """Returns when the shutdown has begun, so that dpkg cannot start while a service delays it.
-        Raises Failure."""
-        if _run("systemctl", "reboot") > 0:  # if a signal has ended it, that was the shutdown
-            raise Failure("`systemctl reboot` has failed", ExitCode.FAILED)
-        for number in (signal.SIGHUP, signal.SIGTERM):  # the shutdown sends them; it is no failure
+        """Reboot this host. Raises Failure.
+
+        This returns only when the shutdown has begun, so that dpkg cannot start while a service
+        delays the shutdown."""
+        if _run("systemctl", "reboot") > 0:  # a negative status means that the shutdown killed it
+            raise Failure("`systemctl reboot` failed", ExitCode.FAILED)
+        for number in (signal.SIGHUP, signal.SIGTERM):  # expected during the shutdown
             signal.signal(number, signal.SIG_IGN)
         while _is_preparing() and not _is_shutting_down():
             self.sleep(0.2)

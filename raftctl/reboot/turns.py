@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raftctl.answers import Event, Member, Status
 
 _KEY = encoding.wire(REBOOT.encode())
-FREE_IT = f"`raftctl kv delete {REBOOT}` lets other hosts reboot"
+FREE_IT = f"run `raftctl kv delete {REBOOT}` to let other hosts reboot"
 
 
 def read(session: Session, *, stale: bool = False) -> Turn | None:
@@ -32,7 +32,7 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
     try:
         return reboots.read(encoding.from_wire(value), events[0]["time_ms"], events[0]["revision"])
     except ValueError:
-        sentence = f"the key {REBOOT} does not say whose turn it is; {FREE_IT}"
+        sentence = f"the key {REBOOT} does not contain a valid reboot turn; {FREE_IT}"
         raise Failure(sentence, ExitCode.REFUSED) from None
 
 
@@ -67,7 +67,7 @@ def describe(turn: Turn, status: Status) -> str:
     since = units.moment(turn.since_ms)
     if turn.boot == reboots.NO_BOOT:
         return f"{turn.node} has been restarting its node since {since}"
-    return f"{turn.node} has the turn to reboot since {since}: {_state(turn, status)}"
+    return f"{turn.node} has had the turn to reboot since {since}: {_state(turn, status)}"
 
 
 def _state(turn: Turn, status: Status) -> str:
@@ -75,10 +75,10 @@ def _state(turn: Turn, status: Status) -> str:
     if holder is None:
         return "it is no longer a member, so the next host may reboot"
     if not holder["reachable"]:
-        return "it does not answer"
+        return "it does not respond"
     if problem := holder.get("problem"):
         return problem
-    return "it works; see `journalctl -u raftd-reboot` there"
+    return "its node is healthy; run `journalctl -u raftd-reboot` on that host"
 
 
 def is_in_use(turn: Turn, status: Status) -> bool:
@@ -102,5 +102,5 @@ def warn(session: Session, answer: dict[str, Any], own_ms: int) -> dict[str, Any
         return answer
     if reboots.is_overdue(turn, now_ms := agreed_ms(status, own_ms)):
         age = units.duration(now_ms - turn.since_ms)
-        holder["warnings"].append(f"has had the turn to reboot for {age}, so no other host can")
+        holder["warnings"].append(f"has had the turn to reboot for {age}, which blocks other hosts")
     return answer

@@ -41,7 +41,7 @@ def parse(text: str) -> Window:
         window = Window(hour * 60 + minute, last_hour * 60 + last_minute)
         if max(window) <= _DAY and window.begin != window.end:
             return window
-    raise click.BadParameter(f"{text!r} is not a time of the day such as {_EXAMPLE}, or {_NEVER}.")
+    raise click.BadParameter(f"{text!r} is not a time window such as {_EXAMPLE}, or {_NEVER}.")
 
 
 def complete(_ctx: click.Context, _option: click.Parameter, start: str) -> list[CompletionItem]:

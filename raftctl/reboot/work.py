@@ -24,7 +24,7 @@ def unfinished(session: Session, host: Host) -> Iterator[str]:
     A job that requested the reboot itself is ignored."""
     yield from _inhibitors(host.inhibitors())
     for name in (*_services(host.busy_services()), *_commands(session)):
-        yield f"the job {name} runs on this host"
+        yield f"the job {name} is running on this host"
 
 
 def _inhibitors(answer: str) -> Iterator[str]:

@@ -61,8 +61,8 @@ def screen(reading: Reading, history: Sequence[Rates], size: tuple[int, int], bl
 
 
 def without_daemon(reason: str) -> Group:
-    """Old figures would look like current ones."""
-    return Group(Text(clean(reason), _BAD), _text("Trying again; q quits."))
+    """Return the screen for a failed call. It omits the old figures, which would look current."""
+    return Group(Text(clean(reason), _BAD), _text("Retrying; press q to quit."))
 
 
 def sparkline(values: Sequence[float | None], blocks: str) -> str:
@@ -162,7 +162,7 @@ def _units(reading: Reading) -> list[Row]:
 
 
 def _findings(status: Status) -> list[Row]:
-    rows: list[Row] = [("bold", ["FINDINGS (raftctl doctor has the remedies)"])]
+    rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
     for each in findings.of(status):
         style = _BAD if each["severity"] == findings.CRITICAL else _WARNING
         rows.append((style, [f"{each['code']}  {findings.sentence(each)}"]))

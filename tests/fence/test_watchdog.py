@@ -75,7 +75,7 @@ def test_a_process_in_the_mount_resets_the_host_before_the_next_one_starts(holde
     assert reset < started
     holder.sh("systemctl is-active raftd-elect@app", BOOT_S)
     explain = "sleep 2; raftctl explain app"
-    hosts["node2"].until(f"{explain} | grep 'on node1: its watchdog has reset the host'", 120)
+    hosts["node2"].until(f"{explain} | grep 'on node1: the watchdog reset the host'", 120)
     print(hosts["node2"].sh(explain))
     holder.sh("journalctl -b -1 -t raftd-fence | grep 'app.service has not stopped'")
 

@@ -87,7 +87,7 @@ def test_top_in_a_terminal():
         cluster.wait_until_writable(node)
         tmux.shows(r"requests/s[^\n]*█.*commit p99 ms[^\n]*█")
         node.kill()
-        tmux.shows("Trying again")
+        tmux.shows("Retrying")
         node.start()
         tmux("resize-window", "-x", "50", "-y", "10")
         tmux.shows(r"^[\d:]+  node1  can write.*and \d more")

@@ -65,7 +65,7 @@ def test_a_service_fails_if_raftctl_cannot_be_asked(host: Machine) -> None:
     file = "/etc/systemd/system/backup.service.d/raftd-once.conf"
     host.sh(f"sed -i 's/ --every/ --evry/' {file}; systemctl daemon-reload")
     assert result(host) == "exit-code"
-    assert "There is no option '--evry'" in host.journal("--output=cat")
+    assert "Unknown option '--evry'" in host.journal("--output=cat")
     install(host)
     for path in ("/usr/bin/raftctl", "/usr/lib/raftd/raftctl"):
         host.run("mv", path, "/root/away")

@@ -17,7 +17,7 @@ def test_an_upgrade_restarts_nobody_and_keeps_everything(cluster: Machine) -> No
     before = pids(cluster)
     said = cluster.out("apt-get", "install", "--yes", "/shared/next.deb")
     assert pids(cluster) == before
-    assert "still running the version before: raftd@node1 raftd@node2 raftd@node3" in said
+    assert "still running the previous version: raftd@node1 raftd@node2 raftd@node3" in said
     assert cluster.sh("cat /etc/raftd/node1.toml") == configuration
     versions = cluster.out("raftctl", "--node", "node1", "version")
     assert NEXT_VERSION in versions
@@ -197,7 +197,7 @@ def test_a_backup_of_the_state_is_saved_and_old_ones_go(host: Machine) -> None:
 def test_a_failed_backup_is_a_failed_unit(host: Machine) -> None:
     assert host.run("systemctl", "start", "raftd-backup@node1", check=False).returncode != 0
     assert "raftd-backup@node1" in host.out("systemctl", "--failed", "--plain")
-    assert "node1 does not run on this host" in host.journal("-t", "raftd-backup")
+    assert "node1 is not running on this host" in host.journal("-t", "raftd-backup")
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put kept 1")
     host.run("systemctl", "start", "raftd-backup@node1")
@@ -212,7 +212,8 @@ def test_a_wrong_number_of_backups_is_refused_before_one_is_made(host: Machine) 
         done = host.run(*command, check=False, user="raftd")
         assert (done.returncode, done.stdout) == (2, ""), kept
         assert done.stderr.endswith(
-            f"raftd-backup: BACKUPS_KEPT is '{kept}', no number from 1 to 9999; nothing was saved\n"
+            f"raftd-backup: BACKUPS_KEPT is '{kept}', but must be a number from 1 to 9999;"
+            " nothing was saved\n"
         )
     assert host.sh("ls -A /var/backups/raftd/node1") == ".failed"
     host.run("env", "BACKUPS_KEPT=1", "/usr/lib/raftd/backup", "node1", user="raftd")

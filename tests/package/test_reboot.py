@@ -105,12 +105,12 @@ def check_that_the_others_wait(hosts: Hosts, node: str, waiting: set[str]) -> No
     """`node` reboots, and keeps its turn until its check succeeds."""
     machine = hosts[node]
     machine.wait_for_reboot()
-    machine.until("systemctl status raftd-reboot | grep 'healthy.d/app has failed'")
+    machine.until("systemctl status raftd-reboot | grep 'healthy.d/app exited with'")
     for other in waiting:
         hosts[other].run("test", "-e", "/run/reboot-required")
         late = hosts[other].run("python3", "-ISc", _LATER, check=False)
-        while "another `raftctl reboot` works" in late.stdout:  # the timer's
+        while "another `raftctl reboot` is running" in late.stdout:  # the timer's
             late = hosts[other].run("python3", "-ISc", _LATER, check=False)
-        assert (late.returncode, f"{node} has the turn" in late.stderr) == (6, True), late
+        assert (late.returncode, f"{node} has had the turn" in late.stderr) == (6, True), late
     assert whose_turn(hosts, {*hosts, None}) == node
     machine.run("rm", "/var/broken")

@@ -270,7 +270,7 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
     run = ("raftd", "run", "--config", "/srv/node1.toml")
     assert f"`runuser -u raftd -- {' '.join(run)}`" in host.run(*run, check=False).stderr
     host.sh(f"runuser -u raftd -- {' '.join(run)} >/dev/null 2>/tmp/said &")
-    host.until("cat /tmp/said; grep -q 'node1 runs raftd' /tmp/said")
+    host.until("cat /tmp/said; grep -q 'node1 started: raftd' /tmp/said")
 
 
 def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
@@ -279,7 +279,7 @@ def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
     host.until("raftctl status 2>&1 >/dev/null | grep -F 'run `raftd init --tokens`'")
     start(host)
     host.run("systemctl", "stop", NODE)
-    stopped = "raftd@node1 is stopped: `systemctl start raftd@node1` starts it"
+    stopped = "raftd@node1 is stopped: run `systemctl start raftd@node1` to start it"
     host.until(f"raftctl status 2>&1 >/dev/null | grep -F '{stopped}'")
     host.write("/etc/raftd/node2.toml", "")
 
@@ -287,8 +287,8 @@ def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
         host.run("systemctl", "start", "raftd@node2", check=False)
         done = host.run("raftctl", "status", check=False)
         assert done.returncode == 3
-        return done.stderr.splitlines() if "Its last log line" in done.stderr else None
+        return done.stderr.splitlines() if "Last log line" in done.stderr else None
 
     first, last_line = wait_until(told_after_a_failure, "raftctl shows the last log line")
-    assert "raftd@node2 has failed: `journalctl -u raftd@node2` says why" in first
-    assert last_line.startswith("Its last log line: error: /etc/raftd/node2.toml: ")
+    assert "raftd@node2 has failed: run `journalctl -u raftd@node2` for details" in first
+    assert last_line.startswith("Last log line: error: /etc/raftd/node2.toml: ")

@@ -54,4 +54,4 @@ def test_restarts_reloads_and_upgrades_interrupt_no_address(three_hosts):
     wait_for_reloads(2)
     wait_for_agents(30)
     assert runs() == before
-    assert "withdrawn" not in first.journal("-t", "raftd-address")
+    assert "did not confirm the lock" not in first.journal("-t", "raftd-address")

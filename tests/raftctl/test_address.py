@@ -54,17 +54,17 @@ def test_a_name_gives_an_address_its_network_and_perhaps_an_interface(
         ("192.0.2.10", "raftd-address@192.0.2.10: the name must be an address"),
         ("192.0.2.10/33", "the name must be an address"),
         ("192.0.2.10/eth1", "the name must be an address"),
-        ("192.0.2.0/24", "192.0.2.0 is the address of the network 192.0.2.0/24 itself"),
+        ("192.0.2.0/24", "192.0.2.0 is the network address of 192.0.2.0/24"),
         ("192.0.2.255/24", "192.0.2.255 is the broadcast address of the network 192.0.2.0/24"),
-        ("2001:db8::/64", "2001:db8:: is the address of the network"),
-        ("224.0.0.18/24", "no address of a single host"),
-        ("127.0.0.1/8", "no address of a single host"),
-        ("::/0", "no address of a single host"),
+        ("2001:db8::/64", "2001:db8:: is the network address of"),
+        ("224.0.0.18/24", "a multicast, loopback or unspecified address"),
+        ("127.0.0.1/8", "a multicast, loopback or unspecified address"),
+        ("::/0", "a multicast, loopback or unspecified address"),
         # Otherwise one address would have several names, and so several locks.
-        ("2001:DB8::10/64", "write raftd-address@2001:db8::10-64 instead"),
-        ("192.0.2.10/255.255.255.0", "write raftd-address@192.0.2.10-24 instead"),
-        ("192.0.2.10/024", "write raftd-address@192.0.2.10-24 instead"),
-        ("fe80::1%eth0/64", "write raftd-address@fe80::1-64 instead"),
+        ("2001:DB8::10/64", "use raftd-address@2001:db8::10-64 instead"),
+        ("192.0.2.10/255.255.255.0", "use raftd-address@192.0.2.10-24 instead"),
+        ("192.0.2.10/024", "use raftd-address@192.0.2.10-24 instead"),
+        ("fe80::1%eth0/64", "use raftd-address@fe80::1-64 instead"),
     ],
 )
 def test_a_wrong_name_is_refused_with_what_is_wrong(name: str, reason: str) -> None:
@@ -137,7 +137,7 @@ def test_the_interface_is_the_one_in_the_network_or_the_one_that_is_named(
         (
             "192.0.2.10/24",
             FakeKernel(eth1="192.0.2.1/24", eth0="192.0.2.2/24"),
-            "eth0 and eth1 have addresses in the network of 192.0.2.10: add the name of one",
+            "eth0 and eth1 have addresses in the network of 192.0.2.10: append one of these",
         ),
         # Another floating address does not count, because it will move.
         ("192.0.2.10/24", FakeKernel(eth0="192.0.2.11/24/us"), "no interface of this host has"),

@@ -126,7 +126,7 @@ def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) 
         host.has_address = False
         host.turn()
     host.has_address = False
-    with pytest.raises(CannotHave, match="again and again"):
+    with pytest.raises(CannotHave, match="keeps removing"):
         host.turn()
 
 
@@ -150,7 +150,7 @@ def test_an_interface_may_be_down_for_a_moment(host: Host, state: Link | None) -
     assert host.announced == [60 + PATIENCE_S - 1], "neighbours may have forgotten it"
     host.state = state
     host.turn()
-    with pytest.raises(CannotHave, match="is down, so this host cannot have"):
+    with pytest.raises(CannotHave, match=r"cannot assign .* is down"):
         host.run(PATIENCE_S)
 
 
@@ -180,7 +180,7 @@ def test_another_host_with_the_address_is_reported_once_a_minute_and_contradicte
         host.run(1)
     assert host.announced == pytest.approx([30, 30.2, 31, 32, 35, 40, 60])
     (warning,) = host.warnings
-    assert warning.endswith("uses 192.0.2.10, too. Its MAC address is 02:00:00:00:00:02")
+    assert warning.endswith("uses 192.0.2.10 (MAC address 02:00:00:00:00:02)")
     host.run(31)
     host.claims = {OTHER}
     host.turn()
@@ -234,7 +234,7 @@ def test_an_address_is_removed_at_the_deadline_and_returns_if_the_deadline_advan
     host.run(0.1)
     assert host.has_address
     assert len(host.announced) == 1
-    assert [each.split()[2] for each in host.warnings] == ["withdrawn:", "back:"]
+    assert [each.split()[0] for each in host.warnings] == ["removed", "restored"]
 
 
 @pytest.mark.parametrize("call", ["link", "add", "renew"])

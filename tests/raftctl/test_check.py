@@ -24,7 +24,7 @@ def _with(**fields: Any) -> dict[str, Any]:
     ("status", "code", "line"),
     [
         (canned.healthy(), 0, "OK: node2 leads, the cluster tolerates 1 more failure"),
-        (canned.one_down(), 1, "WARNING: node3: does not answer"),
+        (canned.one_down(), 1, "WARNING: node3: does not respond"),
         (_with(warnings=[_CLOCK]), 1, f"WARNING: node3: {_CLOCK}"),
         (
             _with(warnings=[_CLOCK], problem="disk full"),
@@ -61,7 +61,7 @@ def test_a_single_node_is_ok(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 def test_no_node_is_critical(raftctl: Raftctl) -> None:
     result = raftctl("status", "--check")
     assert (result.code, result.err) == (2, "")
-    assert result.text.startswith("RAFTD CRITICAL: No raftd node runs on this host; ")
+    assert result.text.startswith("RAFTD CRITICAL: No raftd node is running on this host; ")
 
 
 @pytest.mark.parametrize(

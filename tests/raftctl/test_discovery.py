@@ -54,9 +54,9 @@ def test_without_a_node_the_message_names_raftd_init(host: Host, raftctl: Raftct
     result = raftctl("status")
     assert result.code == 3
     assert result.err == (
-        "raftctl: No raftd node runs on this host; `raftd init` sets one up, or `raftd join`;"
-        " --socket or "
-        "RAFTD_SOCKET name a socket elsewhere\n"
+        "raftctl: No raftd node is running on this host; set one up with `raftd init` or"
+        " `raftd join`, or specify another socket with --socket or "
+        "RAFTD_SOCKET\n"
     )
 
 
@@ -81,10 +81,10 @@ def _units(host: Host, **states: str) -> None:
 @pytest.mark.parametrize(
     ("state", "sentence"),
     [
-        ("failed failed", "has failed: `journalctl -u raftd@node2` says why"),
-        ("activating auto-restart", "has failed: `journalctl -u raftd@node2` says why"),
-        ("activating start", "is starting: `journalctl -u raftd@node2` shows how far it is"),
-        ("inactive dead", "is stopped: `systemctl start raftd@node2` starts it"),
+        ("failed failed", "has failed: run `journalctl -u raftd@node2` for details"),
+        ("activating auto-restart", "has failed: run `journalctl -u raftd@node2` for details"),
+        ("activating start", "is starting: run `journalctl -u raftd@node2` to see its progress"),
+        ("inactive dead", "is stopped: run `systemctl start raftd@node2` to start it"),
     ],
 )
 def test_the_state_of_the_unit_explains_why_a_node_does_not_run(
@@ -93,10 +93,10 @@ def test_the_state_of_the_unit_explains_why_a_node_does_not_run(
     _program(host, "journalctl", 'echo "$*" | grep -q raftd@node2.service && echo "port taken\x1b"')
     _units(host, node1="inactive dead", node2=state)
     result = raftctl("--node", "node2", "status")
-    words = "Its last log line: port taken\\x1b\n" if "failed" in sentence else ""
+    words = "Last log line: port taken\\x1b\n" if "failed" in sentence else ""
     assert result.code == 3
     assert result.err == (
-        f"raftctl: node2 does not run on this host: raftd@node2 {sentence}\n{words}"
+        f"raftctl: node2 is not running on this host: raftd@node2 {sentence}\n{words}"
     )
 
 
@@ -109,7 +109,7 @@ def test_a_node_that_is_set_up_but_was_never_started_is_named(
     (host.directory / "node7.toml").touch()
     shown = "Id=raftd@node7.service\nActiveState=inactive\nSubState=dead"
     _program(host, "systemctl", f'case "$*" in *--all*raftd@node7.service*) echo "{shown}";; esac')
-    assert "raftd@node7 is stopped: `systemctl start raftd@node7`" in raftctl("status").err
+    assert "raftd@node7 is stopped: run `systemctl start raftd@node7`" in raftctl("status").err
 
 
 @pytest.mark.system
@@ -117,8 +117,8 @@ def test_a_unit_that_has_failed_is_told_first(host: Host, raftctl: Raftctl) -> N
     _units(host, node1="inactive dead", node2="failed failed")
     result = raftctl("status")
     assert result.err == (
-        "raftctl: No raftd node runs on this host: raftd@node2 has failed: "
-        "`journalctl -u raftd@node2` says why\n"
+        "raftctl: No raftd node is running on this host: raftd@node2 has failed: "
+        "run `journalctl -u raftd@node2` for details\n"
     )
 
 
@@ -128,9 +128,9 @@ def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
 ) -> None:
     monkeypatch.setattr(services, "PATIENCE_S", 0.01)
     _program(host, "systemctl", "exec sleep 1000")
-    assert "`raftd init` sets one up" in raftctl("status").err
+    assert "set one up with `raftd init`" in raftctl("status").err
     monkeypatch.setenv("PATH", "/nonexistent")
-    assert "`raftd init` sets one up" in raftctl("status").err
+    assert "set one up with `raftd init`" in raftctl("status").err
 
 
 @pytest.mark.system
@@ -141,7 +141,7 @@ def test_one_of_several_nodes_has_to_be_named(host: Host, raftctl: Raftctl) -> N
     result = raftctl("status")
     assert result.code == 2
     assert result.err == (
-        "raftctl: there are several daemons; say which: --node node1 or --node node2 or "
+        "raftctl: several nodes are running; select one: --node node1 or --node node2 or "
         "--node mine\n"
     )
     assert _asked(raftctl, "--node", "node2") == "system:node2"
@@ -156,12 +156,12 @@ def test_nodes_with_the_same_name_are_told_apart_by_their_sockets(
     result = raftctl("status")
     assert (result.code, result.err) == (
         2,
-        f"raftctl: there are several daemons; say which: {ways}\n",
+        f"raftctl: several nodes are running; select one: {ways}\n",
     )
     result = raftctl("--node", "node1", "status")
     assert (result.code, result.err) == (
         2,
-        f"raftctl: there are two nodes called node1; say which: {ways}\n",
+        f"raftctl: there are two nodes named node1; select one: {ways}\n",
     )
 
 
@@ -193,14 +193,14 @@ def test_a_node_that_does_not_run_is_reported_with_those_that_do(
     host.start("system", "node1")
     result = raftctl("--node", "node9", "status")
     assert result.code == 3
-    assert result.err == "raftctl: node9 does not run on this host; running here: node1\n"
+    assert result.err == "raftctl: node9 is not running on this host; running here: node1\n"
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "../system/node1", "a/b", "x" * 64, "\x1b"])
 def test_an_invalid_node_name_is_a_usage_error(host: Host, raftctl: Raftctl, name: str) -> None:
     result = raftctl("--node", name, "status")
     assert result.code == 2
-    assert "a node's name has 1 to 63 letters, digits, '.', '_' and '-'" in result.err
+    assert "a node name must be 1 to 63 letters, digits, '.', '_' or '-'" in result.err
     assert "\x1b" not in result.err
 
 

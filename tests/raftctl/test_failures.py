@@ -28,7 +28,7 @@ _REASON = {"reason": "because"}
             "io.raftd.KV.NotFound",
             {"key": base64(b"k\n")},
             5,
-            'there is no key "k\\x0a": `raftctl kv range` lists the keys',
+            'key "k\\x0a" does not exist: run `raftctl kv range` to list keys',
         ),
         ("kv get k", "io.raftd.KV.NoQuorum", _REASON, 4, "no quorum: because"),
         ("kv put k v", "io.raftd.KV.NoQuorum", _REASON, 4, "no quorum: because"),
@@ -37,28 +37,28 @@ _REASON = {"reason": "because"}
             "io.raftd.KV.OutcomeUnknown",
             _REASON,
             9,
-            "outcome unknown: because; it may still be done: look before you try again",
+            "outcome unknown: because; the change may still take effect: check before retrying",
         ),
         (
             "leader transfer x",
             "io.raftd.Node.OutcomeUnknown",
             _REASON,
             9,
-            "outcome unknown: because; it may still be done: look before you try again",
+            "outcome unknown: because; the change may still take effect: check before retrying",
         ),
         (
             "kv put k v",
             "io.raftd.KV.Busy",
             _REASON,
             4,
-            "busy: because; nothing was done: try again a little later",
+            "busy: because; nothing was changed: try again later",
         ),
         (
             "kv put k v",
             "io.raftd.KV.TooLarge",
             {"size": 7, "limit": 6},
             1,
-            "too large: 7 bytes, and the nodes take 6 at most (limits.entry_bytes)",
+            "too large: 7 bytes exceeds the limit of 6 (limits.entry_bytes)",
         ),
         ("kv put k v", "io.raftd.KV.Invalid", _REASON, 2, "because"),
         ("leader transfer x", "io.raftd.Node.Invalid", _REASON, 2, "because"),
@@ -68,7 +68,7 @@ _REASON = {"reason": "because"}
             "io.raftd.KV.Trimmed",
             {"first": 9},
             5,
-            "the history before revision 9 is gone (limits.history_bytes)",
+            "the history before revision 9 has been trimmed (limits.history_bytes)",
         ),
         ("leader transfer x", "io.raftd.Node.NoQuorum", _REASON, 4, "no quorum: because"),
         ("leader transfer x", "io.raftd.Node.Refused", _REASON, 6, "refused: because"),
@@ -77,7 +77,7 @@ _REASON = {"reason": "because"}
             "io.raftd.Node.NoSuchMember",
             {"name": "x"},
             5,
-            'there is no member "x": `raftctl members` lists them',
+            'member "x" does not exist: run `raftctl members` to list members',
         ),
         (
             "log show 9",
@@ -98,7 +98,7 @@ _REASON = {"reason": "because"}
             "io.raftd.Node.ProtocolError",
             _REASON,
             1,
-            "the daemon did not take the call: because; is it of another version?",
+            "the daemon rejected the call: because; it may be a different version",
         ),
         (
             "status",
@@ -106,8 +106,8 @@ _REASON = {"reason": "because"}
             {"limit": 8},
             4,
             (
-                "busy: the daemon has all 8 connections that it may have (limits.connections); "
-                "try again a little later"
+                "busy: the daemon has reached its limit of 8 connections (limits.connections); "
+                "try again later"
             ),
         ),
         (
@@ -122,7 +122,7 @@ _REASON = {"reason": "because"}
             "org.varlink.service.InvalidParameter",
             {"parameter": "key"},
             2,
-            "the daemon does not accept key of io.raftd.KV.Put",
+            "the daemon rejected the parameter key of io.raftd.KV.Put",
         ),
         (
             "reload",
@@ -130,8 +130,8 @@ _REASON = {"reason": "because"}
             {"method": "x"},
             1,
             (
-                "the daemon does not know io.raftd.Node.Reload: is it older than this raftctl "
-                f"({__version__})?"
+                "the daemon does not support io.raftd.Node.Reload: it may be older than this "
+                f"raftctl ({__version__})"
             ),
         ),
         (
@@ -139,14 +139,14 @@ _REASON = {"reason": "because"}
             "com.example.Odd",
             {"a": "\x1b[2J"},
             1,
-            "the daemon answered com.example.Odd (a \\x1b[2J)",
+            "unexpected error from the daemon: com.example.Odd (a \\x1b[2J)",
         ),
         (
             "kv get k",
             "io.raftd.KV.NotFound",
             {},
             5,
-            "there is no key ?: `raftctl kv range` lists the keys",
+            "key ? does not exist: run `raftctl kv range` to list keys",
         ),
         (
             "log show 9",
@@ -168,7 +168,7 @@ def test_each_error_of_the_daemon_has_a_sentence_and_an_exit_code(
 ) -> None:
     daemon.answers = dict.fromkeys(daemon.answers, Error(error, parameters))
     result = raftctl(*words.split())
-    hint = "; `raftctl status` shows who is missing" if error.endswith("NoQuorum") else ""
+    hint = "; run `raftctl status` to check the members" if error.endswith("NoQuorum") else ""
     assert (result.code, result.out) == (code, b"")
     assert result.err == f"raftctl: {sentence}{hint}\n"
     assert len(sentence + hint) <= 160
@@ -195,7 +195,7 @@ def test_every_exit_code_is_in_the_help(raftctl: Raftctl) -> None:
 def test_a_missing_socket_ends_with_3(raftctl: Raftctl, tmp_path: Path) -> None:
     result = raftctl("--socket", str(tmp_path / "x.sock"), "status")
     assert result.code == 3
-    assert result.err == f"raftctl: no raftd at {tmp_path}/x.sock: there is no such socket\n"
+    assert result.err == f"raftctl: no raftd at {tmp_path}/x.sock: the socket does not exist\n"
 
 
 @pytest.mark.system
@@ -204,7 +204,7 @@ def test_the_socket_of_a_dead_daemon_ends_with_3(raftctl: Raftctl, tmp_path: Pat
         left.bind(str(tmp_path / "x.sock"))
     result = raftctl("--socket", str(tmp_path / "x.sock"), "status")
     assert result.code == 3
-    assert "no process listens there" in result.err
+    assert "connection refused" in result.err
 
 
 def test_a_user_without_permission_gets_7(daemon: FakeDaemon, raftctl: Raftctl) -> None:
@@ -220,8 +220,8 @@ def test_a_user_without_permission_gets_7(daemon: FakeDaemon, raftctl: Raftctl) 
         daemon.path.parent.chmod(0o700)
     assert [result.code for result in results] == [7, 7]
     assert results[0].err == (
-        f"raftctl: not permitted to connect to {daemon.path}: be root or in the socket's group, "
-        "usually raftd; after `adduser USER raftd`, log in again\n"
+        f"raftctl: not permitted to connect to {daemon.path}: run as root or join the socket's "
+        "group, usually raftd (run `adduser USER raftd`, then log in again)\n"
     )
     assert results[1].err.startswith("raftctl: not permitted to ")
 
@@ -230,7 +230,7 @@ def test_an_empty_socket_option_is_a_usage_error(raftctl: Raftctl) -> None:
     result = raftctl("--socket", "", "status")
     assert (result.code, result.err) == (
         2,
-        "raftctl: --socket '': name the daemon's socket, or leave it out\n",
+        "raftctl: --socket '': specify a socket path, or omit the option\n",
     )
 
 
@@ -252,7 +252,7 @@ def test_a_failed_connection_is_reported_in_the_systems_words(
 def test_a_socket_path_that_is_too_long_is_reported(raftctl: Raftctl) -> None:
     result = raftctl("--socket", "/" + "x" * 200, "status")
     assert result.code == 3
-    assert "a socket's path has at most 107 bytes" in result.err
+    assert "the socket path is longer than 107 bytes" in result.err
 
 
 @pytest.mark.parametrize(
@@ -265,8 +265,8 @@ def test_a_timeout_says_whether_the_command_may_still_be_done(
     daemon.answers.update(dict.fromkeys(daemon.answers, SILENCE))
     result = raftctl("--timeout", "0.05", *words.split())
     assert result.code == (9 if unknown else 4)
-    tail = "; it may still be done: look before you try again" if unknown else ""
-    assert result.err == f"raftctl: no answer from {daemon.path} within 0.05 s{tail}\n"
+    tail = "; the change may still take effect: check before retrying" if unknown else ""
+    assert result.err == f"raftctl: no response from {daemon.path} within 0.05 s{tail}\n"
 
 
 @pytest.mark.parametrize(("words", "code"), [("kv get k", 3), ("kv put k v", 9)])
@@ -276,8 +276,8 @@ def test_a_connection_that_ends_before_the_answer_is_reported(
     daemon.answers.update(dict.fromkeys(daemon.answers, Raw(b'{"parameters":{')))
     result = raftctl(*words.split())
     assert result.code == code
-    assert "it closed the connection before it had answered" in result.err
-    assert ("it may still be done" in result.err) == (code == 9)
+    assert "it closed the connection before responding" in result.err
+    assert ("may still take effect" in result.err) == (code == 9)
 
 
 @pytest.mark.parametrize(
@@ -296,7 +296,7 @@ def test_an_answer_that_is_not_varlink_is_reported_in_one_line(
     daemon.answers["GetStatus"] = answer
     result = raftctl("status")
     assert result.code == 1
-    assert result.err.startswith("raftctl: the daemon's answer makes no sense: ")
+    assert result.err.startswith("raftctl: invalid response from the daemon: ")
     assert result.err.count("\n") == 1
 
 
@@ -330,7 +330,9 @@ def test_raftctl_debug_shows_the_traceback(
 ) -> None:
     daemon.answers["GetStatus"] = {}
     result = raftctl("status")
-    assert result.err == "raftctl: unexpected: KeyError: 'status'; RAFTCTL_DEBUG=1 shows where\n"
+    assert result.err == (
+        "raftctl: unexpected error: KeyError: 'status'; set RAFTCTL_DEBUG=1 for a traceback\n"
+    )
     monkeypatch.setenv("RAFTCTL_DEBUG", "1")
     with pytest.raises(KeyError):
         raftctl("status")
@@ -370,7 +372,7 @@ def test_an_unknown_command_gets_a_suggestion(raftctl: Raftctl, words: str, mean
     name = words.split()[words.startswith(("kv", "members"))]
     hint = f"; did you mean `{meant}`?" if meant else "."
     assert result.code == 2
-    assert result.err.splitlines()[0] == f"raftctl: There is no command '{name}'{hint}"
+    assert result.err.splitlines()[0] == f"raftctl: Unknown command '{name}'{hint}"
 
 
 def test_each_suggested_command_exists(raftctl: Raftctl) -> None:
@@ -386,4 +388,4 @@ def test_an_unknown_option_gets_a_suggestion(raftctl: Raftctl, option: str, mean
     result = raftctl("status", option)
     assert result.code == 2
     line = result.err.splitlines()[0]
-    assert line == f"raftctl: There is no option '{option}'{meant or '.'}"
+    assert line == f"raftctl: Unknown option '{option}'{meant or '.'}"

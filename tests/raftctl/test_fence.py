@@ -97,7 +97,7 @@ def test_the_timeout_is_shortened_as_far_as_the_driver_allows(top, driver, least
 
 def test_a_driver_that_needs_a_long_timeout_is_refused(top, driver):
     driver.least_s = 30
-    with pytest.raises(Unfit, match="refuses a timeout of 5 s"):
+    with pytest.raises(Unfit, match="rejects a timeout of 5 s"):
         Device("dog", str(top)).feed()
 
 
@@ -126,7 +126,7 @@ def test_an_unfit_ipmi_watchdog_is_refused_before_it_is_opened(top, path, text, 
 
     for name, value in {"nowayout": "N", "action": "power_cycle", "pretimeout": "0"}.items():
         write(f"sys/module/{IPMI}/parameters/{name}", value)
-    with pytest.raises(Unfit, match="has found no BMC"):
+    with pytest.raises(Unfit, match="found no BMC"):
         find(IPMI, str(top))
     write("dev/watchdog", "")
     assert find(IPMI, str(top)) == (f"{top}/dev/watchdog", True)

@@ -65,7 +65,7 @@ def test_a_value_from_a_file(daemon: FakeDaemon, raftctl: Raftctl, tmp_path: Pat
 def test_an_endless_value_is_not_read_to_its_end(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     result = raftctl("kv", "put", "k", "--file", "/dev/zero")
     assert (result.code, daemon.calls) == (1, [])
-    assert result.err == "raftctl: /dev/zero: a value has at most 4194304 bytes\n"
+    assert result.err == "raftctl: /dev/zero: the value exceeds the limit of 4194304 bytes\n"
 
 
 def test_keys_and_values_can_be_given_and_printed_in_base64(
@@ -196,7 +196,7 @@ def test_a_range_without_progress_ends_with_an_error(daemon: FakeDaemon, raftctl
         daemon.answers["Range"] = {"items": items, "more": True}
         result = raftctl("kv", "range")
         assert result.code == 1
-        assert "more keys, but the daemon does not show them" in result.err
+        assert "reported more keys but did not return them" in result.err
 
 
 def test_range_on_a_terminal_is_a_table(
@@ -273,18 +273,18 @@ def test_cas_says_what_there_is_instead(
 @pytest.mark.parametrize(
     ("words", "sentence"),
     [
-        (("put", "k"), "Give exactly one of: VALUE or --file."),
-        (("put", "k", "v", "--file", "f"), "Give exactly one of: VALUE or --file."),
+        (("put", "k"), "Specify exactly one of: VALUE or --file."),
+        (("put", "k", "v", "--file", "f"), "Specify exactly one of: VALUE or --file."),
         (
             ("cas", "k", "v"),
-            "Give exactly one of: --expect or --expect-revision or --absent.",
+            "Specify exactly one of: --expect or --expect-revision or --absent.",
         ),
         (
             ("cas", "k", "v", "--absent", "--expect-revision", "0"),
-            "Give exactly one of: --expect or --expect-revision or --absent.",
+            "Specify exactly one of: --expect or --expect-revision or --absent.",
         ),
-        (("cas", "k", "--absent"), "Give exactly one of: VALUE or --file or --delete."),
-        (("cas", "k", "v", "--absent", "--delete"), "Give exactly one of: VALUE or --file or"),
+        (("cas", "k", "--absent"), "Specify exactly one of: VALUE or --file or --delete."),
+        (("cas", "k", "v", "--absent", "--delete"), "Specify exactly one of: VALUE or --file or"),
         (("get",), "Missing argument 'KEY'."),
         (("range", "--limit", "0"), "Invalid value for '--limit'"),
     ],
@@ -333,7 +333,7 @@ def test_a_key_for_some_time(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 def test_less_than_the_shortest_time(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Grant"] = HELD | {"ttl_ms": 7000}
     shown = raftctl("kv", "put", "--ttl", "1s", "k", "v").text
-    assert shown.endswith(": 7.0 s is the shortest time\n")
+    assert shown.endswith(": the minimum TTL is 7.0 s\n")
 
 
 @pytest.mark.parametrize(
@@ -363,7 +363,7 @@ def test_a_lease_without_a_key_is_revoked(daemon: FakeDaemon, raftctl: Raftctl) 
 @pytest.mark.parametrize(
     ("error", "code", "sentence"),
     [
-        ("NoQuorum", 4, "no quorum: because; `raftctl status` shows who is missing"),
+        ("NoQuorum", 4, "no quorum: because; run `raftctl status` to check the members"),
         ("OutcomeUnknown", 4, "no quorum: because"),
         ("Refused", 6, "refused: because"),
     ],

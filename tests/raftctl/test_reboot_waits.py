@@ -27,7 +27,7 @@ def test_inhibitors(cluster, raftctl, what, mode, waits):
 
 def test_a_job_that_begins_during_the_drain(cluster, raftctl, monkeypatch):
     cluster.busy_services = lambda: JOB if "drain" in cluster.done else ""
-    assert "the job b.service runs on this host" in raftctl(*NEEDED).text
+    assert "the job b.service is running on this host" in raftctl(*NEEDED).text
     assert cluster.done == ["take", "drain", "undrain", "free", "allow apt"]
     monkeypatch.setenv("INVOCATION_ID", "abc")
     raftctl(*NEEDED)

@@ -34,7 +34,7 @@ def test_checks_run_in_order_until_one_fails(
     for name, status in (("30-third.sh", 0), ("20-second", 3), ("10-first", 0)):
         write(checks / name, f"#!/bin/sh\necho {name}\nexit {status}\n")
     write(checks / "10-first.dpkg-old", "#!/bin/sh\nexit 1\n")
-    assert Host().failing_check() == f"{checks}/20-second has failed with status 3"
+    assert Host().failing_check() == f"{checks}/20-second exited with status 3"
     assert capfd.readouterr() == ("", "10-first\n20-second\n")
     write(checks / "20-second", "#!/bin/sh\n")
     assert Host().failing_check() is None
@@ -45,7 +45,7 @@ def test_checks_run_in_order_until_one_fails(
     ("text", "mode", "problem"),
     [
         ("#!/bin/sh\n", 0o644, "is not executable"),
-        ("no program", 0o755, "has failed with status 126"),
+        ("no program", 0o755, "exited with status 126"),
     ],
 )
 def test_a_check_that_cannot_run_has_failed(

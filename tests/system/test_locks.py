@@ -117,7 +117,7 @@ def test_several_can_have_a_lock_at_a_time(hosts: list[Node]) -> None:
     assert result(raftctl(two, *lock, "--max", "2", "--", "sh", "-c", script))[0] == 0
     code, _, errors = result(raftctl(three, *lock, "--", "true"))
     assert code == ExitCode.LOCK_LOST
-    assert "others let 2 have the lock at a time, and this one 1: all must give the same" in errors
+    assert "allow 2 holders of this lock, but this client allows 1: all must specify" in errors
     first.kill()
     first.communicate()
     wait_until(lambda: "nobody" in result(raftctl(three, "locks"))[1], "the first one has left")
@@ -163,7 +163,7 @@ def test_raftctl_waits_for_what_its_command_has_left_behind(
     run = raftctl(hosts[0], "lock", "left", "--", "sh", "-c", script)
     assert run.stderr is not None
     try:
-        assert "processes that it has started still have the lock" in run.stderr.readline()
+        assert "processes that it started still hold the lock" in run.stderr.readline()
         assert run.poll() is None
     finally:
         end.touch()
@@ -180,7 +180,7 @@ def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
     assert run.stderr is not None
     pid = int(run.stdout.readline())
     try:
-        assert "still have the lock" in run.stderr.readline()
+        assert "still hold the lock" in run.stderr.readline()
         run.send_signal(signal.SIGINT)
         assert result(run)[0] == ExitCode.INTERRUPTED
         attempt = raftctl(hosts[1], "lock", "left", "--wait", "1s", "--", "true")
@@ -205,7 +205,7 @@ def test_the_command_has_ended_before_another_host_gets_the_lock(
             one.pause() if how == "freeze" else one.kill()
             code, _, errors = result(first)
             assert code == ExitCode.LOCK_LOST
-            assert "was stopped: the lock is lost: raftd could not keep it alive" in errors
+            assert "was stopped: the lock was lost: raftd could not keep it alive" in errors
             assert shifts(log) == ["one"]
             wait_until(works(log, "two"), "the second one works", EXPIRY_PATIENCE_S)
             assert shifts(log) == ["one", "two"]
@@ -276,7 +276,7 @@ def test_a_broken_lock_stops_its_holder(hosts: list[Node], tmp_path: Path) -> No
         assert result(raftctl(two, "locks", "break", "log", "--reason", "too slow"))[0] == 0
         code, _, errors = result(first)
         assert code == ExitCode.LOCK_LOST
-        assert "the lock is lost: too slow" in errors
+        assert "the lock was lost: too slow" in errors
     assert result(raftctl(two, "locks", "check", "log", token))[0] == ExitCode.NOT_FOUND
     with Client(one.socket) as client, client.lock("log", wait=0) as lock:
         assert lock.token > int(token)
