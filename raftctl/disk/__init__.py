@@ -3,7 +3,7 @@
 The rules are in raftd.workloads.disk_rules. This package applies them on one host.
 
     main       the program for DRBD's handlers, raftd-disk@ and raftd-replica@
-    replica    the replica daemon: attaches, reconnects, reports, and ends freezes
+    replica    the replica daemon: attaches, reconnects, reports, and resolves frozen I/O
     release    kills the users of a disk, and unmounts or abandons it
     store      reads and writes the record
     copy       this host's settings and runtime files, and DRBD's state

@@ -1,4 +1,4 @@
-"""`add` sets up this host's copy of a disk. It checks everything first, and can be repeated."""
+"""`add` sets up this host's copy of a disk. It checks everything first, and is idempotent."""
 
 from __future__ import annotations
 

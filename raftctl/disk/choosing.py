@@ -184,7 +184,8 @@ def _check_unneeded(copy: Copy) -> None:
 
 
 def _uninstall(copy: Copy) -> None:
-    """The metadata must go, because DRBD would not notice later changes to the device."""
+    """Remove the DRBD resource, its metadata and its files from this host. The metadata must be
+    erased, because DRBD would not notice later changes to the device."""
     drbd = Drbd(copy)
     drbd.down()
     if drbd.disk_id() == copy.record.id:

@@ -44,13 +44,15 @@ class Copy(NamedTuple):
     mount: str = ""
     """The name of the mount unit."""
     record: Record = Record()
-    """The record as of `disks add`, without a list. It replaces a record that has been lost."""
+    """The record as of `disks add`, without the list of current copies. It is used if the record in
+    the store has been lost."""
 
     @property
     def peer(self) -> str:
         return self.record.peer_of(self.node)
 
     def look(self) -> View:
+        """Return DRBD's current state of this copy, from /proc/drbd."""
         found = re.match(r"(\w+) ro:(\w+)/\w+ ds:(\w+)/(\w+) . (.)", self._status())
         if found is None:
             return View()

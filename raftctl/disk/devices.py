@@ -68,7 +68,8 @@ def _exclusive_size(device: str) -> int:
 
 
 def check_blank_device(copy: Copy, disk: Disk) -> None:
-    """DRBD declares any peer of a blank device up to date, so the peer must really be current."""
+    """Raise Failure if a blank device is too small, or unsafe to add. DRBD declares any peer of a
+    blank device up to date, so the peer must really be current."""
     listing, peer = disk.listing(copy.node), disk.reports.get(copy.peer, Report())
     may_be_newer = disk.record.id and (listing.me or not listing.exists)
     if may_be_newer and not disk.is_current(copy.peer):

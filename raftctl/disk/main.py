@@ -46,7 +46,7 @@ def main(words: Sequence[str]) -> int:
 
 
 def _insist(seconds: float, is_allowed: Callable[[], bool]) -> None:
-    """Repeat an attempt while it raises Failure. Raises Failure unless it returns True in time."""
+    """Retry `is_allowed` while it raises Failure. Raise Failure unless it returns True in time."""
     end = time.monotonic() + seconds
     while True:
         try:

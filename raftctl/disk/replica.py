@@ -30,15 +30,16 @@ from raftd.workloads.disk_rules import Listing, Repair, View
 from raftd.workloads.disks import Disk, Report
 
 LOOK_S, IDLE_S = 0.5, 4.0
-"""DRBD's state is read every LOOK_S. While it shows two current copies, all else waits IDLE_S."""
+"""DRBD's state is polled every LOOK_S. With two current copies, other work runs every IDLE_S."""
 GRACE_S = 5.0
 """A stop waits this long for a freeze to end normally."""
 FENCE_AGAIN_S = 10.0
-"""The previous fence-peer handler has given up by then."""
+"""How long a freeze lasts before fencing is retried. The previous handler has timed out by then."""
 RETRY_S, LONGEST_RETRY_S = 5.0, 600.0
 CHECK_S = 30.0
 """How often DRBD's options and the user ids are checked."""
 TTL_S = 20.0
+"""The TTL of the lease for this host's report."""
 
 
 class Replica:
@@ -137,7 +138,7 @@ class Replica:
         copy, drbd, now = self._copy, Drbd(self._copy), self._host.now()
         if repair is Repair.TAKE_DOWN:
             drbd.down()
-            # Each failure of an unreliable disk stalls the primary, so it is tried less and less.
+            # Each failure of an unreliable disk stalls the primary, so retries back off.
             is_repeated = now < self._due.get(Repair.ATTACH, -math.inf) + 60
             self._backoff_s = min(2 * self._backoff_s, LONGEST_RETRY_S) if is_repeated else RETRY_S
             self._due[Repair.ATTACH] = now + self._backoff_s

@@ -81,7 +81,7 @@ class Store:
             raise Failure(sentence, ExitCode.COMPARE_FAILED)
 
     def write_current(self, record: Record, *hosts: str) -> Record:
-        """Write the record with a new list, and return it."""
+        """Write the record with `hosts` as its list of current copies, and return it."""
         record = record.with_current(hosts, self.cluster, int(time.time() * 1000))
         self.write(record)
         return record

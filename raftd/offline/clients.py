@@ -1,4 +1,4 @@
-"""`say_clients`: prints who may connect to a cluster that is made from older data."""
+"""Lists the clients that can connect to a restored or recovered cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftd.state_machine.kv.describe import show
 
 
 def say_clients(state: Path) -> None:
-    """Print the clients in this copy of a state, if there are any."""
+    """Print the clients that are registered in the state file `state`, if there are any."""
     rows: dict[bytes, bytes] = {}
     with OSErrors(state), closing(database.connect(state)) as connection:
         while items := reading.range_(
@@ -36,7 +36,7 @@ def say_clients(state: Path) -> None:
 
 
 def table_of(clients: dict[str, Client]) -> list[str]:
-    """A line for each, with its rights. There must be one."""
+    """Return one line per client with its permissions. `clients` must not be empty."""
     width = max(map(len, clients))
     return [
         f"  {name:{width}}  {_rights(client)}{' (password)' if client.password else ''}"

@@ -1,4 +1,4 @@
-"""`raftd export BACKUP FILE`: turn a backup into a snapshot for etcd."""
+"""`raftd export BACKUP FILE`: convert a backup to an etcd snapshot."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
 
 
 def _write(state: Path, file: BinaryIO) -> dict[str, int]:
-    """Returns the revision, and the numbers of keys and leases. Raises OSError."""
+    """Write the etcd snapshot. Return the revision and the key and lease counts. Raises OSError."""
     from raftd.etcd import snapshot_file  # noqa: PLC0415 - it loads protobuf
 
     with OSErrors(state), closing(database.connect(state, mode="ro", immutable=True)) as tables:

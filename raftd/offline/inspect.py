@@ -1,4 +1,4 @@
-"""`raftd inspect DIR`: check the data directory of a stopped node, and show what is in it."""
+"""`raftd inspect DIR`: verify the data directory of a stopped node and show its contents."""
 
 from __future__ import annotations
 
@@ -142,10 +142,10 @@ def _segment_row(each: SegmentFound) -> list[str]:
 def _show_entries(
     stopped: Stopped, found: Survey, loaded: Found | None, first: int, last: int
 ) -> None:
-    """Print the entries from `first` to `last` in the order in which they were written. An entry
-    that was replaced comes before the one that replaced it.
+    """Print the entries from `first` to `last` in the order in which they were written.
 
-    If the directory is whole and has none of them, report that and end the process.
+    An overwritten entry appears before the entry that replaced it. Exit with an error if the
+    directory is intact and contains none of the entries.
     """
     lines = [
         entry_row(entry)
@@ -163,7 +163,7 @@ def _show_entries(
 
 
 def entry_row(entry: Entry) -> list[str]:
-    """The columns for one entry: index, term, time, kind, who, what."""
+    """Return the table cells for one entry: index, term, time, kind, who and what."""
     who, what = "-", "a new leader begins its term"
     if entry.type is EntryType.COMMAND:
         command, what = replay.describe(entry, describe.describe)
@@ -190,7 +190,7 @@ def _range(text: str) -> tuple[int, int]:
 
 
 def _user(uid: int) -> str:
-    """The name of the user on this host, or the number if there is none. raftctl does the same."""
+    """Return the local user name for `uid`, or the number if it has none, as raftctl does."""
     try:
         return pwd.getpwuid(uid).pw_name
     except (KeyError, OverflowError):

@@ -1,4 +1,4 @@
-"""The members that a stopped node knows, and whether it has its key: `newest`, `demand_key`."""
+"""Finds the latest membership of a stopped node, and checks that the node still has its key."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def newest(loaded: Found) -> Configuration:
 
 
 def demand_key(stopped: Stopped, loaded: Found) -> None:
-    """Raises DirectoryMismatch if the node has lost its key. No repair brings that back."""
+    """Raise DirectoryMismatch if the node has lost its key, which no repair can restore."""
     store, members = KeyStore(stopped.path, stopped.files), newest(loaded)
     try:
         if store.load().key is not None or not members.keys or members.with_authority:

@@ -1,12 +1,12 @@
-"""Prepares a data directory that 0.1.0 has used last, before the node opens it: `migrate`.
+"""Migrates a data directory that was last used by 0.1.0, before the node opens it.
 
-Log and snapshot stay as they are, because raftd reads those of both releases. A state of the first
-release is rebuilt from them: that release never synced it, so it cannot be trusted after a crash.
-Commands that a release has skipped (origin.py) are put behind a snapshot, so that neither this node
-nor a follower ever applies them.
+The log and the snapshot stay unchanged, because raftd reads the formats of both 0.1.0 releases. A
+state database of the first release is rebuilt from them: that release never synced it, so it cannot
+be trusted after a crash. Commands that a release skipped (origin.py) are covered by a snapshot, so
+that neither this node nor a follower ever applies them.
 
-Every step can be repeated, and `origin.examine` decides the same after each. So after a crash or a
-full disk, the next start continues.
+Every step is idempotent, and `origin.examine` reaches the same result after each. After a crash or
+a full disk, the next start therefore resumes the migration.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ KEYS = "keys.backup"
 
 
 def migrate(path: Path) -> None:
-    """Raises what `Disk.open` does, NotSupported and Diverged."""
+    """Migrate the directory. Raises NotSupported, Diverged, and the errors of `Disk.open`."""
     with (
         Stopped(REAL_FILES, path, offline.last_applied) as stopped,
         storage_errors("migrate", path, full_passes=True),
@@ -67,7 +67,8 @@ class _Migration:
             self._keep(skipped)
             if self._found.snapshot.last_included_index < skipped.last:
                 self._take_snapshot(max(self._origin.applied, skipped.last))
-        # After the mark, a state in today's format is trusted. Before it, an old one is evidence.
+        # After the mark, a state in the current format is trusted. Before the mark, a state in the
+        # old format must stay, because `origin.examine` relies on it.
         if self._rebuilds and not self._is_old:
             errors.remove(self._state)
         self._mark()

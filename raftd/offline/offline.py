@@ -1,4 +1,4 @@
-"""What the commands for stopped nodes share: rights, exit statuses, confirmations, output."""
+"""Shared helpers of the offline commands: privileges, exit statuses, confirmation and output."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ _NO_GROUP = 65534
 
 
 def become_owner_of(directory: Path) -> None:
-    """If root runs this process, give up its rights and continue as the owner of `directory`.
+    """If running as root, drop privileges and continue as the owner of `directory`.
 
-    The owner may have put links to root's files there, or files that exploit a bug in their reader.
-    Files that only root can open have to be opened before this call. `directory` must be a path
-    without links. The owner is the first user other than root to whom it or a directory above it
-    belongs. If all of them belong to root, nothing changes.
+    The owner could have planted symbolic links to root's files there, or files that exploit a bug
+    in their parser. Open any files that only root can read before this call. `directory` must not
+    contain symbolic links. The owner is the first user other than root who owns the directory or
+    one of its parents. If root owns all of them, nothing changes.
     """
     if os.geteuid() != 0:
         return
@@ -71,7 +71,7 @@ _STATUSES = EXIT_STATUSES | dict.fromkeys(
 
 @contextmanager
 def exit_statuses() -> Iterator[None]:
-    """Report an error in one sentence, and end the process with the documented exit status."""
+    """Print expected errors as one line, and exit with the documented status."""
     with failures.exit_statuses():
         try:
             yield
@@ -80,7 +80,7 @@ def exit_statuses() -> Iterator[None]:
 
 
 def opened(file: Path) -> BinaryIO:
-    """Open a file from the command line for reading. Ends the process if that fails."""
+    """Open a file given on the command line for reading, or exit with an error."""
     try:
         return file.open("rb")
     except OSError as error:
@@ -88,8 +88,8 @@ def opened(file: Path) -> BinaryIO:
 
 
 def demand(digest: str, given: str | None, command: str) -> None:
-    """Make the user confirm a plan by its hash, which was `given` or is typed now. Ends the process
-    if that is missing or wrong."""
+    """Exit unless the user confirms the plan by its hash, either with --yes (`given`) or at a
+    prompt."""
     if given is None and sys.stdin.isatty():
         given = click.prompt(f"Type {digest} to do it", default="", show_default=False)
     if given is None:
@@ -105,14 +105,14 @@ def demand(digest: str, given: str | None, command: str) -> None:
 
 
 def rows(pairs: Sequence[tuple[str, str]]) -> None:
-    """Print one field on each line: its title and its text."""
+    """Print one (label, text) pair per line, with the texts aligned."""
     width = max(len(title) for title, _ in pairs)
     for title, text in pairs:
         click.echo(f"{title:{width}}  {clean(text)}")
 
 
 def table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
-    """Print columns. If a title begins with a space, its column has numbers, aligned right."""
+    """Print a table. A title that begins with a space marks a right-aligned column."""
     cells = [[title.strip() for title in titles], *[[clean(each) for each in x] for x in lines]]
     widths = [max(len(line[number]) for line in cells) for number in range(len(titles))]
     for line in cells:
@@ -124,12 +124,12 @@ def table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
 
 
 def clean(text: str) -> str:
-    """`text` without control characters, so that it cannot manipulate the terminal."""
+    """Escape control characters, so that `text` cannot manipulate the terminal."""
     return "".join(char if char.isprintable() else f"\\x{ord(char):02x}" for char in text)
 
 
 def moment(unix_ms: int) -> str:
-    """The local time, and how long ago that was."""
+    """Format a timestamp as local time, followed by its age."""
     try:
         local = time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(unix_ms / 1000))
     except (OverflowError, ValueError, OSError):
@@ -144,12 +144,12 @@ def moment(unix_ms: int) -> str:
 
 
 def stamp() -> str:
-    """The time in UTC, for the name of a file."""
+    """Return the current UTC time in a form suitable for file names."""
     return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
 
 
 def open_stopped(directory: Path) -> Stopped:
-    """Lock and open the data directory of a stopped node, with the rights of its owner."""
+    """Lock and open the data directory of a stopped node, running as its owner."""
     become_owner_of(directory)
     if not directory.is_dir():
         say.fail(f"{directory}: no such directory", ExitStatus.USAGE)
@@ -160,10 +160,10 @@ def open_stopped(directory: Path) -> Stopped:
 
 
 def last_applied(directory: Path) -> int:
-    """The index of the last entry that the state machine in `directory` has applied.
+    """Return the index of the last entry that the state machine in `directory` has applied.
 
-    It is 0 if the state cannot be read. That is no damage, because the next start rebuilds the
-    state from snapshot and log.
+    Return 0 if the state cannot be read. That does not count as corruption, because the next start
+    rebuilds the state from the snapshot and the log.
     """
     file = directory / "state" / "kv.db"
     if not file.is_file():
@@ -177,7 +177,7 @@ def last_applied(directory: Path) -> int:
 
 
 class Progress:
-    """Shows on standard error which part of some work is done, if that is a terminal."""
+    """A progress bar on standard error, shown only if that is a terminal."""
 
     def __init__(self, what: str, whole: int) -> None:
         self._what = what

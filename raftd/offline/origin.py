@@ -1,11 +1,11 @@
-"""Finds out what the two releases called 0.1.0 have done in a data directory: `examine`.
+"""Determines how the two releases that are both called 0.1.0 have used a data directory.
 
-Each of them skipped the commands of the other, and replaced its state. Where a node has served
-clients after that, they have seen a state without these commands, and the checks in the log have
-hashed it. So that state stands, and the commands must stay without effect.
+Each release skipped the other's commands and replaced the other's state. If a node served clients
+after that, they saw a state without these commands, and the checks in the log hashed that state.
+That state is therefore authoritative, and the commands must remain without effect.
 
-Both stop for good at a check or a snapshot of the other. If the second release met one, it has
-never served, and all commands of the first count.
+Both releases stop permanently at a check or snapshot of the other. If the second release
+encountered one, it never served clients, and all commands of the first release are valid.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Skipped(msgspec.Struct, frozen=True):
     last: int
 
     def reader(self, read: Read) -> Read:
-        """Like `read`, but these commands do nothing. Their records stay, for the log's hash."""
+        """Wrap `read` to turn these commands into no-ops. Their records stay for the log's hash."""
         return lambda first, last, size: [self._void(each) for each in read(first, last, size)]
 
     def _void(self, entry: Entry) -> Entry:
@@ -42,30 +42,33 @@ class Skipped(msgspec.Struct, frozen=True):
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """`applied`: the last entry that is known to be committed. `first_release`: the data are those
-    of the first release, and the state has to be rebuilt from snapshot and log."""
+    """The result of `examine`. `applied` is the last entry that is known to be committed.
+    `first_release` means that the first release wrote the data, so the state must be rebuilt from
+    the snapshot and the log."""
 
     applied: int
     first_release: bool = False
     skipped: Skipped | None = None
 
     def reader(self, read: Read) -> Read:
-        """Reads the log as it has to be applied."""
+        """Wrap `read` so that it returns the entries as they must be applied."""
         return read if self.skipped is None else self.skipped.reader(read)
 
 
 class _Log(msgspec.Struct):
-    """Indexes of the last entries of some kinds, or 0. The first release wrote the old ones."""
+    """The index of the last entry of each kind, or 0. "Old" entries are the first release's."""
 
     old: int = 0
     old_check: int = 0
     new: int = 0
     new_check: int = 0
     new_before_old: int = 0
+    """The last entry of the second release that precedes the entry `old`."""
 
 
 def examine(found: Found, read: Read) -> Origin:
-    """Changes nothing. Raises NotSupported, and what `read` raises."""
+    """Determine which release wrote the data, and which commands were skipped. This changes
+    nothing. Raises NotSupported, and whatever `read` raises."""
     path, tables = found.directory.path, KeyValueTables()
     old_state = database.format_of(path / "state" / "kv.db", tables) == formats.FIRST_RELEASE
     in_state, in_snapshot = offline.last_applied(path), found.snapshot.last_included_index
@@ -87,7 +90,8 @@ def examine(found: Found, read: Read) -> Origin:
 
 
 def _scan(found: Found, read: Read, *, whole: bool) -> _Log:
-    """Unless `whole`, a log that begins with the second release is not read any further."""
+    """Find the last entries of each release. Unless `whole` is set, stop early if the log begins
+    with an entry of the second release."""
     log = _Log()
     for entry in _entries(found, read):
         is_old, is_check = _is_old(entry), entry.type is EntryType.CHECK
@@ -111,7 +115,7 @@ def _entries(found: Found, read: Read) -> Iterator[Entry]:
 
 
 def _is_old(entry: Entry) -> bool | None:
-    """Whether the first release wrote the entry or a later one; None if it does not show."""
+    """Return whether the first release wrote the entry, or None if that cannot be determined."""
     if entry.type is EntryType.CHECK:
         return state_hash.is_first_release(entry)
     if entry.type is not EntryType.COMMAND:

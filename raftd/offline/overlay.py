@@ -1,8 +1,8 @@
-"""Shows a data directory as it would be after a repair: `Overlay`.
+"""`Overlay`: a read-only view of a data directory as it would be after a repair.
 
-Some files are hidden, and some contain only zeros from an offset on. Nothing can be written, so the
-directory itself stays as it is. `make_plan` (repair.py) tries each repair on such a view, and
-offers it only if the node could start afterwards.
+Some files are hidden, and some read as zeros from a given offset. The directory itself is not
+modified. `make_plan` (repair.py) tries each repair on such a view, and offers it only if the
+directory can be loaded afterwards.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from raftd.storage.files import PRIVATE, Files
 
 
 class Overlay(Files):
-    """A view of `below` without the files in `hidden`. The files in `cut` have zeros from the given
-    offset on."""
+    """A view of `below` without the files in `hidden`. Each file in `cut` reads as zeros from the
+    given offset onward."""
 
     def __init__(self, below: Files, hidden: Collection[Path], cut: Mapping[Path, int]) -> None:
         self._below = below

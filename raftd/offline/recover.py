@@ -1,4 +1,4 @@
-"""`raftd recover DIR`: continue with the data of one stopped node, after the majority is lost."""
+"""`raftd recover DIR`: create a new cluster from one node's data after quorum is lost."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from raftd.wire import record
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What a recovery starts from. If any of this changes, the user has to confirm again."""
+    """The data that a recovery starts from. If any field changes, the user must confirm again."""
 
     node: str
     node_id: bytes
@@ -104,8 +104,8 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
 def _created(file: Path | None) -> Iterator[BinaryIO | None]:
     """Create the file for `--to`, and delete it if the backup fails.
 
-    Root creates it before it becomes the owner of the data directory. That user may not be allowed
-    to delete it; then an empty file stays.
+    The file is created before root drops its privileges. The owner of the data directory may not be
+    allowed to delete it; in that case, an empty file remains.
     """
     if file is None:
         yield None
@@ -141,7 +141,7 @@ def _plan(stopped: Stopped, loaded: Found) -> Plan:
 
 
 def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
-    """Which data the new cluster, or the backup, will have."""
+    """Return the rows that describe which data the new cluster or the backup will contain."""
     written = ""
     if plan.last_time_ms is not None:
         written = f", written {offline.moment(plan.last_time_ms)}"
@@ -177,7 +177,7 @@ def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
 
 
 def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
-    """Make the new data directory in DIR/recovered. The old data are not changed yet. Returns a
+    """Create the new data directory in DIR/recovered, leaving the old data unchanged. Return a join
     token for each other member, if the members have their own keys."""
     members = membership.newest(loaded)
     alone = Configuration(
@@ -194,7 +194,7 @@ def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
             )
         old = KeyStore(stopped.path, stopped.files)
         if stopped.files.size(old.path) is None:
-            old.save(Keyring())  # else an interrupted replacement takes the new file for the old
+            old.save(Keyring())  # or a resumed replacement would mistake the new file for the old
         key, now_ms = store.new_key(plan.node), time.time_ns() // 1_000_000
         learners = set(members.learners) - set(members.promotions)
         alone, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
@@ -219,7 +219,7 @@ def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
 
 
 def _finish(directory: Path, invited: dict[str, str]) -> None:
-    """Replace the old data by the new, also after a crash in the middle of that."""
+    """Replace the old data with the new data, or finish a replacement that a crash interrupted."""
     old = directory / _name_for_old_data(directory)
     replacing.replace_content(REAL_FILES, directory, old)
     with offline.open_stopped(directory) as stopped:
@@ -239,7 +239,7 @@ def _finish(directory: Path, invited: dict[str, str]) -> None:
 
 
 def _name_for_old_data(directory: Path) -> str:
-    """A new name, or the one that an unfinished replacement has begun with."""
+    """Return a new directory name for the old data, or that of an interrupted replacement."""
     olds = [name for name in REAL_FILES.listdir(directory) if name.startswith("before-recover-")]
     if olds and replacing.is_unfinished(REAL_FILES, directory):
         return olds[-1]

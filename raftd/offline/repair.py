@@ -1,19 +1,19 @@
-"""Repairs a damaged data directory: `make_plan` finds out what helps, `carry_out` does it.
+"""Repairs a corrupt data directory: `make_plan` chooses a repair, and `carry_out` applies it.
 
-A repair removes damaged parts. It prefers the first of these that is enough:
+A repair removes the first of the following that is sufficient:
 
-1. A write at the end of the log that a crash has interrupted. It was never acknowledged. The next
-   start of the node would remove it too.
-2. Segments of the log whose entries are all in the snapshot, or a snapshot whose entries are all in
-   the log.
-3. The log from the damage on. This can lose acknowledged entries, which `Plan.lost` names, so the
-   user has to confirm it. A member that votes without these entries could help to elect a leader
-   that lacks them too. So `node-id` says that the node must not start again, and only `raftd
-   recover` accepts the directory.
+1. A write at the end of the log that a crash interrupted. It was never acknowledged. The next start
+   of the node would remove it too.
+2. Log segments whose entries are all in the snapshot, or a snapshot whose entries are all in the
+   log.
+3. The log from the point of corruption onward. This can lose acknowledged entries (`Plan.lost`), so
+   the user must confirm it. A member that votes without these entries could help to elect a leader
+   that lacks them too. `node-id` therefore records that the node must not start again, and only
+   `raftd recover` accepts the directory.
 
-A repair never removes the node's id, or its term and vote: without them a node could vote twice.
+A repair never removes the node's ID, term or vote, because the node could then vote twice.
 `make_plan` tries each repair on an `Overlay`, and returns it only if the directory can be loaded
-afterwards. The removed parts are kept in a directory of their own.
+afterwards. The removed data is saved in a separate directory.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _PIECE = 1 << 20
 
 
 class Irreparable(StorageError):
-    """No repair makes this directory whole."""
+    """The directory is corrupt, and no repair can fix it."""
 
     def __init__(self, path: Path, fault: DirectoryDamaged) -> None:
         super().__init__(
@@ -54,7 +54,7 @@ class Irreparable(StorageError):
 
 
 class Cut(msgspec.Struct, frozen=True):
-    """Overwrite the file with zeros from `offset` on."""
+    """A repair step that overwrites a file with zeros from `offset` to its end."""
 
     path: Path
     offset: int
@@ -62,17 +62,17 @@ class Cut(msgspec.Struct, frozen=True):
 
 
 class SetAside(msgspec.Struct, frozen=True):
-    """Move the file or directory away."""
+    """A repair step that moves a file or directory into the set-aside directory."""
 
     path: Path
     why: str
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What a repair does.
+    """The steps of a repair and their effect on the log.
 
-    `lost` has the first and the last entry that will be missing although they may have been
-    acknowledged, or is None if there are none. `last_index` is where the log ends afterwards.
+    `lost` is the first and last index of the removed entries that may have been acknowledged, or
+    None if there are none. `last_index` is the end of the log after the repair.
     """
 
     node: str
@@ -87,13 +87,13 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def digest(plan: msgspec.Struct) -> str:
-    """The first 12 hexadecimal digits of the SHA-256 of a plan."""
+    """Return the first 12 hexadecimal digits of the SHA-256 of a plan."""
     text = msgspec.json.encode(plan, enc_hook=str)
     return hashlib.sha256(text).hexdigest()[:12]
 
 
 def make_plan(stopped: Stopped) -> Plan:
-    """Find a repair, and change nothing. If the directory is whole, the plan has no steps.
+    """Find a repair without changing anything. For an intact directory, the plan has no steps.
 
     Raises Irreparable, DirectoryMismatch, StorageFailed.
     """
@@ -111,16 +111,16 @@ def make_plan(stopped: Stopped) -> Plan:
 
 
 class _Attempt(msgspec.Struct):
-    """A repair that may help: remove all damaged snapshots, the first `first` segments, the end of
-    one segment (`cut`), and all segments from number `rest` on."""
+    """A candidate repair. It removes all corrupt snapshots, the first `first` segments, the end of
+    one segment (`cut`), and all segments from position `rest` onward."""
 
     first: int
     cut: Cut | None
     rest: int
 
     def plan(self, stopped: Stopped, found: Survey, missed: int) -> Plan | None:
-        """The plan for this repair. It is None if the directory could not be loaded afterwards, or
-        if entries would be missing although no segment was shortened or removed at the end.
+        """Return the plan for this repair, or None if the directory could not be loaded afterwards,
+        or if entries would be missing although no segment was truncated or removed at the end.
 
         `missed` is the last entry that is known to be missing, or 0.
         """
@@ -159,7 +159,7 @@ class _Attempt(msgspec.Struct):
 
 
 def _attempts(stopped: Stopped, found: Survey, error: DirectoryDamaged) -> Iterator[_Attempt]:
-    """The repairs to try. Those that lose no entries come first."""
+    """Yield the candidate repairs, starting with those that lose no entries."""
     segments = found.segments
     if not segments:
         return
@@ -189,13 +189,14 @@ def _attempts(stopped: Stopped, found: Survey, error: DirectoryDamaged) -> Itera
 
 
 def _end(segment: SegmentFound) -> tuple[int, str]:
-    """Where the entries of the segment end, without the seal, and the reason to cut there."""
+    """Return the offset at which the segment's entries end, before any seal, and a reason."""
     end = segment.last_frame if segment.sealed else segment.end
     return end, "the log ends here"
 
 
 def _first_bad(segments: tuple[SegmentFound, ...], first: int, error: DirectoryDamaged) -> int:
-    """The number of the first segment that is damaged, or does not follow the one before it."""
+    """Return the position of the first segment that is corrupt or out of sequence, or else of the
+    last segment."""
     for number in range(first, len(segments)):
         each, before = segments[number], segments[number - 1] if number > first else None
         if each.fault is not None or error.file == each.path:
@@ -208,7 +209,7 @@ def _first_bad(segments: tuple[SegmentFound, ...], first: int, error: DirectoryD
 
 
 def _last_known(found: Survey) -> int:
-    """The highest index that any file of the directory mentions."""
+    """Return the highest log index that any file in the directory refers to."""
     closed = found.document.closed if found.document is not None else None
     last = [each.last_index for each in found.segments] + [each.index for each in found.snapshots]
     last += [
@@ -220,7 +221,7 @@ def _last_known(found: Survey) -> int:
 
 
 def _torn(loaded: Found) -> tuple[Cut, ...]:
-    """The step that removes an interrupted write at the end of the log, if there is one."""
+    """Return the step that removes a torn write at the end of the log, if there is one."""
     if not loaded.recovery.torn:
         return ()
     last = loaded.recovery.segments[-1]
@@ -229,10 +230,10 @@ def _torn(loaded: Found) -> tuple[Cut, ...]:
 
 
 def carry_out(stopped: Stopped, plan: Plan, aside: Path) -> None:
-    """Carry out the plan, and keep the removed parts in the new directory `aside`.
+    """Apply the plan, and save the removed data in the new directory `aside`.
 
     Copies of all bytes that will be overwritten are durable before anything changes. After a crash,
-    the directory is whole, or it is still damaged and `make_plan` finds a new plan.
+    the directory is either intact, or still corrupt and `make_plan` finds a new plan.
 
     Raises DiskFull, StorageFailed.
     """

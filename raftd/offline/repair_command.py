@@ -1,4 +1,4 @@
-"""`raftd repair DIR`: remove the damaged parts of a data directory. repair.py decides which."""
+"""`raftd repair DIR`: remove the corrupt parts of a data directory, as planned by repair.py."""
 
 from __future__ import annotations
 

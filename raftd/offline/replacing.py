@@ -1,9 +1,9 @@
-"""Puts a new data directory in the place of an old one, and keeps the old data.
+"""Replaces the contents of a data directory, and keeps the old data.
 
-The path of the directory stays the same, because it can be a mount point. The new data are made in
-its subdirectory `recovered`. Then the old data move to another subdirectory, and the new data take
-their place. `node-id` is the first file to go and the last to come. In between it is missing, so
-the node refuses to start, and `replace_content` can be called again to finish.
+The directory's path stays the same, because it can be a mount point. The new data is created in the
+subdirectory `recovered`. Then the old data moves to another subdirectory, and the new data takes
+its place. `node-id` is moved out first and moved in last. While it is missing, the node refuses to
+start, and `replace_content` can be called again to finish.
 """
 
 from __future__ import annotations
@@ -21,15 +21,14 @@ _STATE = "state"
 
 
 def is_unfinished(files: Files, path: Path) -> bool:
-    """True if a replacement was begun in `path` and has to be finished."""
+    """Return whether a replacement in `path` was interrupted and must be finished."""
     return files.size(path / NEW / "node-id") is not None and files.size(path / "node-id") is None
 
 
 def replace_content(files: Files, path: Path, old: Path) -> None:
-    """Move the data in `path` to the directory `old`, and the new data to `path`. All of this is
-    durable at the end.
+    """Durably move the data in `path` to the directory `old`, and the new data to `path`.
 
-    Raises StorageFailed. Then call it again with the same `old`.
+    Raises StorageFailed. In that case, call this again with the same `old`.
     """
     new = path / NEW
     with storage_errors("write", path):
@@ -46,6 +45,6 @@ def replace_content(files: Files, path: Path, old: Path) -> None:
                 files.rename(new / name, path / name)
                 files.fsync_dir(new)
                 files.fsync_dir(path)
-    with suppress(OSError):  # it does no harm
+    with suppress(OSError):  # the leftover directory is harmless
         remove_if_there(files, new / "lock")
         files.rmdir(new)

@@ -1,4 +1,4 @@
-"""`raftd restore FILE`: make a new cluster from a backup of raftd or etcd."""
+"""`raftd restore FILE`: create a new cluster from a raftd backup or an etcd snapshot."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ def restore(
 def _restore_with_tokens(
     file: Path, config: Config | None, given: str | None, chosen: int | None, keep_leases: bool
 ) -> None:
-    """Make a cluster whose only voter is this node. No certificate of the old one counts in it."""
+    """Create a cluster with this node as its only voter, and without the old certificates."""
     from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
 
     with offline.exit_statuses(), offline.opened(file) as opened:
@@ -158,7 +158,7 @@ def _restore_with_tokens(
 
 
 def _demand_no_data(target: Path) -> None:
-    """Raises DirectoryMismatch if a node has data at `target`, even if they are damaged."""
+    """Raise DirectoryMismatch if `target` contains a node's data, even if it is corrupt."""
     try:
         is_free = node_in(REAL_FILES, target) is None
     except StorageError:
@@ -172,7 +172,7 @@ def _demand_no_data(target: Path) -> None:
 
 
 def _first_index(about: Backup, chosen: int | None) -> int:
-    """The index at which the new cluster begins. Ends the process if `chosen` is too low."""
+    """Return the first log index of the new cluster. Exit if `chosen` is too low."""
     if chosen is None:
         return founding.first_index(about.last_included_index, time.time_ns())
     if chosen < about.last_included_index + founding.LEAST_GAP:
@@ -185,8 +185,8 @@ def _first_index(about: Backup, chosen: int | None) -> int:
 
 
 def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Config:
-    """The configuration with the members of the new cluster: those in the backup, or those that
-    were `given`. All hosts need the same, or they would make different clusters."""
+    """Return the configuration with the members of the new cluster, taken from the backup or from
+    `given`. All hosts must use the same members, or they would form different clusters."""
     is_alone = config.members.keys() == about.members.keys() == {config.name}
     if new_file.is_trial(config.source) and (given or not is_alone):
         say.fail(
@@ -216,7 +216,7 @@ def _refuse(config: Config, about: Backup) -> None:
 
 
 def _list(members: Mapping[str, str]) -> str:
-    """The members as `--members` takes them."""
+    """Format the members as a value for `--members`."""
     return ",".join(f"{name}={url}" for name, url in sorted(members.items()))
 
 

@@ -1,4 +1,4 @@
-"""`raftd restore` for members with their own keys: `prepare` finds this node and the others."""
+"""Determines the members for `raftd restore` when they have their own keys."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from raftd.storage.backup import Backup
 def prepare(
     config: Config | None, about: Backup, given: str | None
 ) -> tuple[LocalNode, dict[str, str]]:
-    """This node, and the addresses of all members. Without a configuration, it is the member whose
-    address this host has. Changes nothing, and ends the process if there is no such member."""
+    """Return this node and the addresses of all members, without changing anything.
+
+    Without a configuration, this node is the member whose address belongs to this host. Exit if
+    this node is not one of the members."""
     words = [f"{name}={url}" for name, url in about.members.items() if "tcp://" in url]
     members = hosts.members(words if given is None else given.split(","), encrypted=True)
     file: Path | None = None

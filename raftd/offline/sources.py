@@ -1,4 +1,4 @@
-"""What a new cluster can be made from: `open_source` reads a backup, or a snapshot of etcd."""
+"""The sources of `raftd restore`: a raftd backup or an etcd snapshot."""
 
 from __future__ import annotations
 
@@ -25,17 +25,18 @@ class Source(Protocol):
     about: Backup
 
     def write_state(self, first_index: int, path: Path) -> None:
-        """Make the new file `path` the state of a cluster that begins at `first_index`. Raises
+        """Create the state file `path` for a cluster whose log begins at `first_index`. Raises
         NoBackup, OSError."""
 
     def report(self, target: Path) -> None:
-        """Say what was restored to the directory `target`."""
+        """Print what was restored to the directory `target`."""
 
 
 def open_source(
     file: BinaryIO, config: Config | None, given: str | None, *, keep_leases: bool
 ) -> Source:
-    """`given` is the option --members. Raises NoBackup, OSError, or ends the process."""
+    """Detect the format of `file`, and return its source. `given` is the value of --members.
+    Raises NoBackup or OSError, and exits if the options do not fit the format."""
     from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
 
     if not bbolt.begins_like_one(file):
@@ -61,7 +62,7 @@ def open_source(
 
 
 class BackupSource:
-    """A backup of raftd."""
+    """A `Source` that reads a raftd backup."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -73,7 +74,7 @@ class BackupSource:
         say_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:
-        """Copy the state to the new file `path`, checked and in today's format."""
+        """Copy the state to the new file `path`, verify it, and upgrade its format."""
         source, about = self._file, self.about
         progress = offline.Progress(activity, about.size)
         handle = REAL_FILES.create(path)

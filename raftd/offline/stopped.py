@@ -1,7 +1,7 @@
-"""The data directory of a stopped node: `Stopped` reads one, and `seed` makes one.
+"""The data directory of a stopped node: `Stopped` reads one, and `seed` creates one.
 
-`Stopped` takes the lock of the directory, so no daemon can start there in the meantime. Its method
-`load` reads and checks everything that a start would read, and changes nothing.
+`Stopped` locks the directory, so no daemon can start there in the meantime. `Stopped.load` reads
+and checks everything that a node reads at startup, and changes nothing.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ _SEGMENT_BYTES = 64 << 20
 
 
 class Stopped:
-    """A locked data directory. Use it in a `with` statement, which gives up the lock at its end."""
+    """A locked data directory. Use it as a context manager, which releases the lock on exit."""
 
     def __init__(
         self, files: Files, path: Path, last_applied: Callable[[Path], int] = lambda _: 0
     ) -> None:
-        """`last_applied` returns the index of the last entry that the state machine in the
-        directory has applied.
+        """Lock the directory. `last_applied` returns the index of the last entry that the state
+        machine in the directory has applied.
 
-        Raises DirectoryLocked, StorageFailed, and DirectoryMismatch if there is no data of raftd.
+        Raises DirectoryLocked, StorageFailed, or DirectoryMismatch if it has no raftd data.
         """
         self._last_applied = last_applied
         self.files = files
@@ -72,7 +72,7 @@ class Stopped:
 
     @contextmanager
     def log(self, found: Found) -> Iterator[Log]:
-        """Open the log of the directory. `found` is what `load` has returned."""
+        """Open the directory's log. `found` is the result of `load`."""
         with storage_errors("read", self.path):
             wal = Wal(self.files, found.recovery, _SEGMENT_BYTES)
         try:
@@ -82,7 +82,7 @@ class Stopped:
 
     @contextmanager
     def temporary(self, found: Found) -> Iterator[Path]:
-        """A path in the directory for a new file, which is removed at the end.
+        """Yield a path in the directory for a temporary file, and remove the file on exit.
 
         If this process is killed, the next start of the node removes the file.
         """
@@ -117,7 +117,7 @@ class Log:
         self._wal = wal
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Entry]:
-        """Like `Disk.read`. Raises NotInLog, DirectoryDamaged, StorageFailed."""
+        """Read entries like `Disk.read`. Raises NotInLog, DirectoryDamaged, StorageFailed."""
         with storage_errors("read", Path("wal")):
             return self._wal.read(first, last, max_bytes)
 
@@ -131,16 +131,16 @@ def seed(
     *,
     replace: bool = False,
 ) -> SnapshotMetadata:
-    """Make a data directory at `path` whose log is empty and continues after a snapshot.
+    """Create a data directory at `path` whose log is empty and continues after a snapshot.
 
-    `write` is called with a path in `files` and writes the snapshot there. `begin` has its last
-    index and term, and the members of the new cluster. The result is `begin` with size and
-    checksum. `identity` is a new one (`new_identity`), so no other node has met this node, and it
-    has no promises to keep.
+    `write` is called with a path in `files` and must write the snapshot there. `begin` has the
+    snapshot's last index and term, and the members of the new cluster. Return `begin` with the size
+    and checksum filled in. `identity` must be new (`new_identity`), so that no peer knows this node
+    and it has never voted or acknowledged an entry.
 
-    If a node has data at `path`, this raises DirectoryMismatch, or with `replace` deletes the data.
-    After a crash or an error, the directory counts as empty. Also raises DirectoryLocked, DiskFull,
-    StorageFailed, and whatever `write` raises.
+    If `path` already contains a node's data, raise DirectoryMismatch, or with `replace` delete the
+    data. After a crash or an error, the directory is treated as empty. Also raises DirectoryLocked,
+    DiskFull, StorageFailed, and whatever `write` raises.
     """
     assert identity.incarnation == 0
     with storage_errors("write", path, full_passes=True):
@@ -164,12 +164,12 @@ def seed(
             first_index = begin.last_included_index + 1
             Wal.create(files, directory.wal, identity.cluster_id, _SEGMENT_BYTES, first_index)
             adopted = snapshots.adopt(temporary, snapshots.sync(temporary, begin))
-            directory.settle()  # all names are durable before `node-id` says that they are there
+            directory.settle()  # all files must be durable before `node-id` marks them as complete
             started = msgspec.structs.replace(identity, incarnation=1)
             directory.store(NodeDocument(started, begin.configuration, migrated=True))
     return adopted
 
 
 def new_identity(files: Files, name: str, cluster_id: bytes) -> Identity:
-    """The identity of one of the first members of a new cluster, before its first start."""
+    """Return the identity of an initial member of a new cluster, before its first start."""
     return Identity(name, new_node_id(0, files), cluster_id, 0)

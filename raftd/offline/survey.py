@@ -1,8 +1,8 @@
-"""What is in each file of a stopped node's data directory, even if it is damaged: `survey`.
+"""Examines each file of a stopped node's data directory, even if some are corrupt.
 
-`raftd inspect` shows the result, and `make_plan` (repair.py) looks there for what can be kept.
-`survey` reads each file by itself and checks every checksum, so damage in one file does not hide
-the others. It changes nothing. `Stopped.load` checks whether the files fit together.
+`raftd inspect` shows the result, and `make_plan` (repair.py) uses it to decide what can be kept.
+`survey` reads each file independently and verifies every checksum, so one corrupt file does not
+hide the others. It changes nothing. `Stopped.load` checks whether the files are consistent.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Fault = DirectoryDamaged | DirectoryMismatch
 
 
 class SnapshotFound(msgspec.Struct, frozen=True):
-    """A snapshot with a .meta file. `metadata` is None if the snapshot or that file is damaged."""
+    """A snapshot that has a .meta file. `metadata` is None if either file is corrupt."""
 
     index: int
     term: int
@@ -39,12 +39,12 @@ class SnapshotFound(msgspec.Struct, frozen=True):
 
 
 class SegmentFound(msgspec.Struct, frozen=True):
-    """One file of the log, read by itself.
+    """One segment file of the log, read independently of the others.
 
-    Its valid frames have the entries `first_index` to `last_index`; if there is none, `last_index`
-    is the smaller one. The last valid frame, which can be the seal, begins at byte `last_frame` and
-    ends at byte `end`. After it there can be `torn` bytes of a write that a crash has interrupted.
-    `fault` is the damage after `end`, or in the header.
+    Its valid frames hold the entries `first_index` to `last_index`. If there are none, `last_index`
+    is less than `first_index`. The last valid frame, which can be the seal, begins at byte
+    `last_frame` and ends at byte `end`. It can be followed by `torn` bytes of a write that a crash
+    interrupted. `fault` describes corruption after `end` or in the header.
     """
 
     path: Path
@@ -67,19 +67,21 @@ class SegmentFound(msgspec.Struct, frozen=True):
 
 
 class Survey(msgspec.Struct, frozen=True):
-    """The content of all files. A part that could not be read is None, and `faults` says why."""
+    """The contents of all files. An unreadable part is None, and `faults` has the reason."""
 
     document: NodeDocument | None
     hard_state: HardState | None
     one_slot_only: bool
+    """Whether one of the two copies of the term and vote is invalid."""
     snapshots: tuple[SnapshotFound, ...]
     segments: tuple[SegmentFound, ...]
     leftovers: tuple[Path, ...]
+    """Temporary files that a crash left behind, or the spare segment."""
     faults: tuple[Fault, ...]
 
 
 def survey(files: Files, directory: Directory) -> Survey:
-    """Read every file by itself. Raises StorageFailed if the operating system reports an error."""
+    """Read every file independently. Raises StorageFailed on an operating system error."""
     faults: list[Fault] = []
     document = hard_state = None
     one_slot_only = False
@@ -111,8 +113,8 @@ def survey(files: Files, directory: Directory) -> Survey:
 
 
 def entries_in(files: Files, segment: SegmentFound) -> Iterator[Entry]:
-    """The entries in the valid frames of one file, in the order in which they were written. Later
-    entries can replace earlier ones."""
+    """Yield the entries in the valid frames of a segment, in the order in which they were written.
+    Later entries can replace earlier ones."""
     if segment.header is None:
         return
     path = segment.path
@@ -182,7 +184,7 @@ def _segment(files: Files, path: Path) -> SegmentFound:
         scan.release()
     index = log.index
     while index.words and index.words[-1] & OFFSET_MASK >= scan.end:
-        index.truncate_from(index.last_index)  # this entry is in the damaged frame
+        index.truncate_from(index.last_index)  # this entry is in the corrupt frame
     torn = scan.torn.end - scan.end if scan.torn is not None and fault is None else 0
     return SegmentFound(
         path,

@@ -36,10 +36,10 @@ class NoBackup(ValueError):
 
 
 class Backup(NamedTuple):
-    """Describes a snapshot, which has the effects of all entries up to `last_included_index`.
+    """The metadata of a backup, whose snapshot reflects all entries up to `last_included_index`.
 
     `members` maps the voters' names to their addresses. `cluster_id` is hexadecimal. raftd
-    `version` made the backup on `node` at the Unix time `time_ms`.
+    `version` created the backup on `node` at the Unix time `time_ms`.
     """
 
     cluster_id: str
@@ -54,7 +54,7 @@ class Backup(NamedTuple):
 
 
 class Writer:
-    """Writes a backup to `path`, which must not exist. The file gets its name when complete."""
+    """Writes a backup to a temporary file, and links it to the new `path` when it is complete."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -106,7 +106,7 @@ def create(path: Path) -> BinaryIO:
 
 
 def verify(path: Path, progress: Callable[[int], None] = lambda _: None) -> Backup:
-    """Like `read`, but check every byte. `progress` is called with the number of bytes checked.
+    """Verify a whole backup, and return its metadata. `progress` gets the number of bytes checked.
     Raises NoBackup, OSError."""
     with path.open("rb") as file:
         about = read(file)
@@ -118,7 +118,7 @@ def verify(path: Path, progress: Callable[[int], None] = lambda _: None) -> Back
 
 
 def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
-    """The snapshot in the backup `file`, piece by piece. `about` is what `read` has returned.
+    """Yield the snapshot in the backup `file` in chunks. `about` is the result of `read`.
 
     The checksum is compared after the last piece, so do not use any piece before the end. Raises
     NoBackup, OSError.
@@ -138,8 +138,7 @@ def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
 
 
 def read(file: BinaryIO) -> Backup:
-    """Return the description in a backup, without reading its snapshot. Raises NoBackup,
-    OSError."""
+    """Return a backup's metadata without reading its snapshot. Raises NoBackup, OSError."""
     path = Path(file.name)
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - _END))
@@ -196,7 +195,7 @@ def trailer(about: Backup) -> bytes:
 
 
 def _new(path: Path) -> BinaryIO:
-    """Create a file that only its owner can read, because it will have all keys."""
+    """Create a file that only its owner can read, because it will contain the whole store."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
 
 

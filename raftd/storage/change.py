@@ -18,16 +18,16 @@ class Health:
         self.failure: StorageFailed | None = None
 
     def check(self) -> None:
-        """Raises StorageFailed if a change has failed."""
+        """Raise StorageFailed if an earlier change has failed."""
         if self.failure is not None:
             raise StorageFailed(self.failure.what, self.failure.path, self.failure.errno)
         assert not self.closed, "the directory is closed"
 
 
 class Change:
-    """A context for changes, which can be used any number of times. It turns an OSError into
-    StorageFailed. After any exception except DiskFull and SnapshotRejected, no more changes are
-    possible."""
+    """A reusable context manager for changes to the directory. It converts an OSError to
+    StorageFailed. After any exception except DiskFull and SnapshotRejected, all further changes
+    fail."""
 
     __slots__ = ("_health", "_path", "_what")
 

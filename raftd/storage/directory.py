@@ -1,24 +1,24 @@
-"""The data directory itself: its lock, the node that it belongs to, and what that knows of peers.
+"""The layout of the data directory, its lock, and the identities of the node and its peers.
 
-    lock         locked by the daemon that uses the directory (flock(2)); has its process id
+    lock         locked by the daemon that uses the directory (flock(2)); contains its PID
     node-id      a document: NodeDocument
     peers        a document: PeersDocument
-    standing     a document: Standing; missing until it has something to say
+    standing     a document: Standing; missing until the node is first drained or removed
     keys         raftd.node.keys.keyring; only if the members have their own keys
-    events       raftd.node.events.file; it may be missing or damaged
+    events       raftd.node.events.file; it may be missing or corrupt
     hard-state   raftd.storage.hard_state
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots
     sessions/    raftd.api.session_files; missing until a client has asked for such a file
     state/       raftd.state_machine.database
 
-`node-id` is written first, with incarnation 0. As long as it has that, the node has promised
-nothing to anybody, and a start creates everything else again. Later, all files must exist. Without
-`node-id` none of the others may exist.
+`node-id` is written first, with incarnation 0. While the incarnation is 0, the node has neither
+voted nor acknowledged anything, and a start recreates all other files. Later, all files must exist.
+Without `node-id`, none of the others may exist.
 
-Every start writes `node-id` with a new incarnation and without `closed`. A clean end writes
-`closed` with the end of the log, and the next start refuses a log that ends earlier. Only their
-owner may read these directories (0700).
+Every start writes `node-id` with a new incarnation and without `closed`. A clean shutdown writes
+`closed` with the end of the log, and the next start rejects a log that ends earlier. Only the owner
+may read these directories (0700).
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ def new_node_id(index: int, files: Files) -> bytes:
 
 
 def life(incarnation: int) -> int:
-    """Return how often the node has been started with its directory, from 1.
+    """Return how many times the node has been started with its directory, counting from 1.
 
-    This is the upper half of an incarnation, and the lower half is random. If two incarnations
-    differ only there, the directory was copied."""
+    This is the upper half of an incarnation. The lower half is random. If two incarnations differ
+    only in the lower half, the directory was copied."""
     return incarnation >> _LIFE_SHIFT
 
 
@@ -67,7 +67,7 @@ def next_incarnation(last: int, files: Files) -> int:
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """Which node this is. Every start has another `incarnation`."""
+    """The identity of this node. `incarnation` changes at every start."""
 
     name: str
     node_id: bytes
@@ -95,10 +95,10 @@ class PeerIdentity(msgspec.Struct, frozen=True):
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """What others have told this node about itself.
+    """What other members have told this node about its own membership.
 
-    `removed_at` is the last index that a member knew when it said that this node is no longer a
-    member, or 0. `drained` means that an administrator does not want the node to lead."""
+    `removed_at` is the last index of the member that reported this node's removal, or 0. `drained`
+    means that an administrator does not want this node to be the leader."""
 
     removed_at: int = 0
     drained: bool = False
@@ -116,8 +116,8 @@ class NodeDocument(msgspec.Struct, frozen=True):
     first and last entry that a repair removed although they may have been acknowledged.
 
     `format` is the document's version. It is 2 if the log may have FEATURES or CHECK entries, and
-    at least the format of the state (raftd.state_machine.formats). It rises first, because 0.1.0
-    refuses a directory of format 3, but would delete such a state.
+    at least the format of the state (raftd.state_machine.formats). It is raised before the state's,
+    because 0.1.0 rejects a directory of format 3, but would delete a state of that format.
 
     `migrated` is set once raftd.offline.migration has nothing to do here. 0.1.0 ignores the field
     and drops it when it starts. `first_release` means that the data came from the first release.
@@ -133,14 +133,14 @@ class NodeDocument(msgspec.Struct, frozen=True):
 
 
 class PeersDocument(msgspec.Struct, frozen=True):
-    """The file `peers`. Its keys are names."""
+    """The file `peers`: the identity of each known peer, by name."""
 
     peers: dict[str, PeerIdentity] = {}
 
 
 def node_in(files: Files, path: Path) -> NodeDocument | None:
-    """The document of the node whose data are at `path`, read without taking the lock. `None` if
-    there are none, or if their creation never ended.
+    """Read the `node-id` document in `path` without taking the lock. Return None if the directory
+    has no data, or if its creation was never completed.
 
     Raises DirectoryMismatch, DirectoryDamaged, OSError.
     """
@@ -199,7 +199,7 @@ class Directory:
         return found
 
     def create(self, new: NodeDocument) -> None:
-        """Create the content, also if an earlier attempt was interrupted. Raises DiskFull."""
+        """Create the contents, even if an earlier attempt was interrupted. Raises DiskFull."""
         assert new.identity.incarnation == 0
         # A killed process may have created some of these without an fsync.
         for ancestor in self.path.parents:
@@ -236,7 +236,7 @@ class Directory:
         document.write(self._files, self._standing, "standing", standing)
 
     def settle(self) -> None:
-        """Make durable what was read, and remove temporary files."""
+        """Sync the directory, so that the files just read are durable. Remove temporary files."""
         self._files.fsync_dir(self.path)
         for path in (self._node_id, self._peers, self._standing):
             document.remove_if_there(self._files, path.with_name(path.name + ".tmp"))
@@ -250,8 +250,8 @@ class Directory:
         )
 
     def _make_directory(self, path: Path, mode: int = PRIVATE) -> None:
-        """Create a directory and its parents, each durable before it contains anything. All users
-        may read the parents, because their nodes may be there, too."""
+        """Create a directory and its parents, each durable before it contains anything. The parents
+        are world-readable, because other users may keep their nodes' data there too."""
         if self._files.size(path) is not None:
             return
         if path.parent != path:

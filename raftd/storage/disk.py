@@ -1,4 +1,4 @@
-"""A node's data directory: `Disk` is the only way into raftd.storage. Call it from worker threads.
+"""`Disk`: a running node's interface to its data directory. Call it from worker threads.
 
 `Disk.open` locks the directory, checks all of it, and finishes what a crash interrupted. Then
 `save` makes term, vote and entries durable, and `adopt_snapshot` and `install_snapshot` a snapshot.
@@ -7,9 +7,10 @@
 All methods are thread-safe. Those that change hard state and log (`save`, `install_snapshot`,
 `close`) wait for each other.
 
-After a failed write or fsync, nobody knows what is on disk, and a second fsync would not tell. So
-all further calls raise StorageFailed, and the next start recovers from what is really there. A full
-disk is different: DiskFull means that nothing has changed, and a later call may succeed.
+After a failed write or fsync, the contents of the disk are unknown, and a second fsync could
+falsely report success. All further calls therefore raise StorageFailed, and the next start recovers
+from what is actually on disk. A full disk is different: DiskFull means that nothing has changed,
+and a later call may succeed.
 """
 
 from __future__ import annotations
@@ -81,8 +82,8 @@ NEWER = 2
 class Disk:
     """An open data directory. `identity`, `recovered` and `was_clean` do not change.
 
-    The node starts from `recovered`. `notes` has a sentence for each thing that recovery did.
-    `was_clean` means that the directory was closed at the end of the last run.
+    The node starts from `recovered`. `notes` has a log message for each action of the recovery.
+    `was_clean` means that the previous run closed the directory cleanly.
     """
 
     def __init__(self, opened: Opened) -> None:
@@ -155,7 +156,7 @@ class Disk:
 
     @property
     def standing(self) -> Standing:
-        """What others have told this node about itself."""
+        """What other members have told this node about its own membership."""
         return self._standing
 
     @property
@@ -197,7 +198,7 @@ class Disk:
 
     @property
     def is_short(self) -> bool:
-        """Whether a snapshot should free parts of the log now, because there is little space."""
+        """Whether disk space is so low that a snapshot should be taken now to free log segments."""
         return self._wal.is_short
 
     @property
@@ -226,7 +227,7 @@ class Disk:
 
         The entries must be contiguous. They replace all entries in the log from their first index
         on. Raises StorageFailed, or DiskFull: then the log is as before, but the hard state may
-        have been saved. Saving it again does no harm.
+        have been saved. It is safe to save it again.
         """
         with self._writing, self._saving:
             if hard_state is not None:
@@ -251,7 +252,7 @@ class Disk:
             return self._wal.read(first, last, max_bytes)
 
     def segments(self) -> list[SegmentDescription]:
-        """The log's files, oldest first."""
+        """Describe the log's segment files, oldest first."""
         return self._wal.segments()
 
     def prepare_spare(self) -> None:
@@ -359,11 +360,10 @@ class Disk:
             self._wal.compact(min(index, self.snapshot.last_included_index))
 
     def close(self, clean: bool = True) -> None:
-        """Close the directory. With `clean`, note durably that it was closed, and where the log
-        ends.
+        """Close the directory. With `clean`, durably record the clean shutdown and the log's end.
 
-        After a failure nothing is noted. Raises DiskFull or StorageFailed if the note cannot be
-        written; the directory is closed anyway.
+        After a failure, nothing is recorded. Raises DiskFull or StorageFailed if the record cannot
+        be written; the directory is closed anyway.
         """
         with self._writing:
             if self._health.closed:
@@ -379,8 +379,8 @@ class Disk:
                 self._directory.close()
 
     def raise_format(self, number: int = NEWER) -> None:
-        """Note durably that only a raftd that knows this format may open the directory. Raises
-        DiskFull, StorageFailed."""
+        """Durably raise the directory's format to at least `number`, so that older releases refuse
+        to open it. Raises DiskFull, StorageFailed."""
         with self._writing, self._saving:
             if self._document.format < number:
                 self._raise_format(number)
@@ -391,7 +391,8 @@ class Disk:
         self._document = document
 
     def _note_closed(self) -> None:
-        """Erase an incomplete frame first: after this note, a torn write is damage."""
+        """Record a clean shutdown. Any incomplete frame is erased first, because a torn write in a
+        cleanly closed log counts as corruption."""
         self._wal.settle()
         closed = Closed(self._wal.last_index, self._hard_state.value)
         document = self._document

@@ -1,11 +1,11 @@
-"""Small files that are replaced as a whole: identity, known peers, snapshot metadata.
+"""Small files that are replaced atomically: identity, known peers, snapshot metadata.
 
     raftd KIND VERSION CRC\n     in ASCII; CRC: 8 hex digits, crc32 of "KIND VERSION\n" and the body
     BODY\n                       one JSON object
 
 A document is valid if and only if the first line has exactly this form, the CRC is right, and the
 body is the object that this version describes. The first line has the same form in all later
-versions, so that a newer document does not look damaged. A document is written to `NAME.tmp`,
+versions, so that a newer document does not look corrupt. A document is written to `NAME.tmp`,
 fsynced and renamed, and then the directory is fsynced. So a crash leaves the whole old or new
 document, and possibly `NAME.tmp`, which is ignored.
 """
@@ -23,7 +23,7 @@ from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull, 
 from raftd.storage.files import Files, naming
 
 VERSION = 5
-"""The newest version that this raftd knows. Documents without anything new have version 1."""
+"""The newest version that this raftd supports. Documents that use no newer feature have 1."""
 MAX_BYTES = 4 << 20
 T = TypeVar("T")
 

@@ -29,7 +29,7 @@ class StorageError(Exception):
 
 
 class DirectoryLocked(StorageError):
-    """Another daemon uses the data directory. `pid` is None if it has not written its id yet."""
+    """Another process has locked the data directory. `pid` is None if it is not recorded yet."""
 
     def __init__(self, directory: Path, pid: int | None) -> None:
         holder = "another raftd" if pid is None else f"another raftd, process {pid},"
@@ -41,10 +41,10 @@ class DirectoryLocked(StorageError):
 
 
 class DirectoryDamaged(StorageError):
-    """The disk does not have what was written there, and no crash explains it.
+    """The data on disk differs from what was written, in a way that a crash cannot explain.
 
-    `offset` is in bytes. The entries from `first_index` to `last_index` are in doubt. If only
-    `last_index` is None, all later entries are in doubt, too. If both are None, no entry is.
+    `offset` is in bytes. The entries from `first_index` to `last_index` may be corrupt or missing.
+    If only `last_index` is None, so may all later entries. If both are None, no entry is affected.
     """
 
     def __init__(
@@ -70,7 +70,8 @@ class DirectoryDamaged(StorageError):
 
 
 class DirectoryMismatch(StorageError):
-    """The directory is not damaged, but it belongs to another node, or needs a newer raftd."""
+    """The directory is not corrupt but cannot be used, for example because it belongs to another
+    node or needs a newer raftd."""
 
     def __init__(self, file: Path, reason: str) -> None:
         super().__init__(f"{file}: {reason}.")
@@ -80,8 +81,8 @@ class DirectoryMismatch(StorageError):
 
 class StorageFailed(StorageError):
     """The operating system reported an error. After a failed write or fsync, the disk cannot be
-    used until the next start: its content is unknown, and a second fsync would not tell
-    (fsyncgate)."""
+    used until the next start: its contents are unknown, and a second fsync could report success
+    although data was lost (fsyncgate)."""
 
     def __init__(self, what: str, path: Path, errno: int) -> None:
         super().__init__(f"cannot {what} {path}: {os.strerror(errno)}{_HINTS.get(errno, '')}")
@@ -117,7 +118,7 @@ class SnapshotRejected(StorageError):
 
 
 def is_full(error: OSError) -> bool:
-    """Whether there is no space or quota left. Only this failure can pass."""
+    """Return whether the disk or quota is full. This is the only error that can be retried."""
     return error.errno in _FULL
 
 
@@ -133,7 +134,7 @@ def storage_errors(what: str, path: Path, *, full_passes: bool = False) -> Itera
 
 
 def failed(error: OSError, what: str, path: Path) -> StorageFailed:
-    """Return the exception for `error`. It names `path` if the error names no file."""
+    """Return a StorageFailed for `error`. It refers to `path` if the error has no file name."""
     return StorageFailed(what, _place(error, path), error.errno or codes.EIO)
 
 
@@ -148,4 +149,4 @@ EXIT_STATUSES: dict[type[BaseException], ExitStatus] = {
     DirectoryLocked: ExitStatus.TRY_AGAIN,
     DiskFull: ExitStatus.TRY_AGAIN,
 }
-"""The exit status of a process that ends because of such an error."""
+"""The exit status of a process that fails with each of these errors."""

@@ -24,7 +24,7 @@ _ZEROS = bytes(64 << 10)
 
 @contextmanager
 def naming(path: Path) -> Iterator[None]:
-    """Add the path to an OSError, because errors of a handle do not name the file."""
+    """Add `path` to an OSError, because errors on a file descriptor have no file name."""
     try:
         yield
     except OSError as error:
@@ -42,7 +42,7 @@ class PartialWrite(OSError):
 
 
 class Files(ABC):
-    """Files have handles, directories have paths. All calls raise OSError."""
+    """File system operations, by handle or by path. All methods raise OSError."""
 
     @abstractmethod
     def create(self, path: Path) -> int:
@@ -83,7 +83,7 @@ class Files(ABC):
 
     @abstractmethod
     def rmdir(self, path: Path) -> None:
-        """Removes an empty directory. rmdir(2)."""
+        """Remove an empty directory: rmdir(2)."""
 
     @abstractmethod
     def mkdir(self, path: Path, mode: int = PRIVATE) -> None: ...
@@ -158,9 +158,9 @@ class Files(ABC):
 class RealFiles(Files):
     """The operating system's files. Handles are file descriptors, closed on exec.
 
-    A path must not end in a symbolic link, which could lead to a file of somebody else. If too many
-    files are open, calls wait until they get a handle, because a change that fails halfway would
-    end the node."""
+    A path must not end in a symbolic link, which could point to another user's file. If too many
+    files are open, calls wait for a free descriptor, because a change that fails halfway would make
+    the node exit."""
 
     def create(self, path: Path) -> int:
         return _open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)

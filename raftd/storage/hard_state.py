@@ -10,19 +10,19 @@
     508     4     crc32        of bytes 0 to 507
 
 A slot is valid if and only if its checksum, magic, version and name are right. The state is that of
-the valid slot with the higher sequence. If neither is valid, the file is damaged. That never means
+the valid slot with the higher sequence. If neither is valid, the file is corrupt. That never means
 term 0, because without its vote this node could vote twice.
 
-A save writes the slot that does not have the newest durable state, and calls fdatasync. From then
-on the new state counts. Then it writes the same state into the other slot and syncs that, too. If a
-crash comes before the first fdatasync ends, the slot being written is old, new or torn, and the
-other one has the acknowledged state. Later it is the other way round. The second copy protects
-against a bit that flips: once a save has returned, one damaged slot does not bring back an older
-state. The slots are 4096 bytes apart, so that no write touches the physical sector, or the page in
-memory, of the slot that counts.
+A save writes the slot that does not hold the newest durable state, and calls fdatasync. From then
+on, the new state is in effect. The save then writes the same state to the other slot and syncs that
+too. If a crash occurs before the first fdatasync completes, the slot being written is old, new or
+torn, and the other slot holds the acknowledged state. After that, the roles are reversed. The
+second copy protects against bit flips: once a save has returned, one corrupt slot cannot restore an
+older state. The slots are 4096 bytes apart, so that no write touches the physical sector or the
+memory page of the slot that is in effect.
 
 Every start writes and syncs both slots again. What a killed process wrote without syncing is still
-in the system's cache and looks durable, but is not.
+in the page cache and looks durable, but is not.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ _NO_VOTE = 255
 
 
 class HardStateFile:
-    """`value` is the durable state. Not thread-safe."""
+    """The open `hard-state` file. `value` is the durable term and vote. Not thread-safe."""
 
     def __init__(self, files: Files, path: Path) -> None:
         """Read the file. Raises DirectoryDamaged, or DirectoryMismatch for a newer version."""
@@ -132,7 +132,7 @@ class HardStateFile:
         self._files.close(self._handle)
 
     def _copy(self, slot: bytes, offset: int) -> None:
-        """Write the second copy. It is only for damage, so there need not be space for it."""
+        """Write the second copy. It only guards against corruption, so a full disk is ignored."""
         try:
             self._files.write_all(self._handle, slot, offset)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Keeps in memory where each live entry of the log is on disk, and its term.
+"""An in-memory index of the disk location and term of each live log entry.
 
 There is an 8-byte word for each entry, with the segment's sequence in the upper half and the offset
 of its record in the lower. The words are in ascending order, because the log only grows at its end:
@@ -18,7 +18,7 @@ OFFSET_MASK = (1 << OFFSET_BITS) - 1
 
 
 class Index:
-    """The entries `first_index` to `last_index`. If there are none, the latter is one less."""
+    """The entries `first_index` to `last_index`. If empty, `last_index` is `first_index` - 1."""
 
     __slots__ = ("first_index", "runs", "words")
 
@@ -26,6 +26,7 @@ class Index:
         self.first_index = first_index
         self.words: array[int] = array("Q")
         self.runs: list[tuple[int, int]] = []
+        """(first index, term) of each run of entries with the same term, in ascending order."""
 
     @property
     def next_index(self) -> int:

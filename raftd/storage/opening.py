@@ -1,9 +1,9 @@
 """Opens a data directory: reads everything, checks everything, and only then makes changes.
 
-`look` reads and checks, for a start and for the tools for stopped nodes. `begin` makes the changes,
-in an order that matters. File names and snapshots are made durable before the log forgets what they
-replace. Last comes the new incarnation, which is durable before another node can hear of it. Every
-step can be repeated, so a crash in between does no harm.
+`look` reads and checks, both at startup and for the offline commands. `begin` makes the changes,
+and their order matters. File names and snapshots are made durable before the log drops the entries
+they replace. The new incarnation comes last, and is durable before another node can learn of it.
+Every step is idempotent, so a crash between steps is safe.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from raftd.storage.snapshots import Snapshots
 from raftd.storage.wal import Wal
 
 START_TAIL_BYTES = 1 << 20
-"""How much of the log's end a start reads at most. Few followers need older entries, and those are
-read from the disk."""
+"""The maximum size of the log's tail that is loaded at startup. Few followers need older entries,
+and those are read from disk."""
 LastApplied = Callable[[], int]
 """See `Disk.open`."""
 
@@ -188,7 +188,7 @@ def no_snapshot(document: NodeDocument) -> SnapshotMetadata:
 
 
 def _check_hard_state(found: Found) -> None:
-    """Compare term and vote with the other files, which show if this one is too old."""
+    """Check the term and vote against the other files, to detect an outdated `hard-state`."""
     last_term, state = found.recovery.log.index.last_term, found.hard_state
     if last_term > state.current_term:
         raise DirectoryDamaged(
@@ -205,7 +205,7 @@ def _check_hard_state(found: Found) -> None:
 
 
 def _check_closed_end(found: Found) -> None:
-    """Check that nothing is missing from the log after a clean end."""
+    """Check that the log still ends where it did at a clean shutdown."""
     closed, recovery = found.document.closed, found.recovery
     last_index = recovery.log.index.last_index
     if closed is not None and (closed.last_index != last_index or recovery.torn):

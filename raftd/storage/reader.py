@@ -1,4 +1,4 @@
-"""Reads saved entries from one segment, for followers that are far behind, or for people."""
+"""Reads saved entries from one segment, for lagging followers and for commands that show them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftd.wire import record
 from raftd.wire.record import HEADER, HEADER_SIZE
 
 _PIECE = 1 << 20
-"""How many bytes are read in advance at most."""
+"""The maximum read-ahead, in bytes."""
 
 
 class SegmentReader:

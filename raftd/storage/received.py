@@ -1,7 +1,7 @@
-"""Keeps snapshots that the leader sends in pieces, until they are installed.
+"""Stores snapshots that the leader sends in chunks, until they are installed.
 
-Each piece is written at once. When all have arrived, the file is synced, its checksum is compared,
-and the state machine verifies it. Only then may the snapshot replace the log.
+Each chunk is written immediately. When all have arrived, the file is synced, its checksum is
+compared, and the state machine verifies it. Only then may the snapshot replace the log.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Received:
         self._path: Path | None = None
         self._complete: dict[tuple[int, str], Path] = {}
         self.size = 0
-        """bytes of the incomplete snapshot that have arrived"""
+        """How many bytes of the incomplete snapshot have arrived."""
 
     def write(self, snapshot: SnapshotMetadata, offset: int, data: bytes) -> int:
         """Store a piece of `snapshot`, and return how many of its bytes have arrived.

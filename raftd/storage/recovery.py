@@ -1,16 +1,16 @@
-"""Reads the whole log at a start: `recover` checks all segments in order, and changes nothing.
+"""Reads the whole log at startup: `recover` checks all segments in order, and changes nothing.
 
 `Recovery` lists what a crash left unfinished. `Recovery.repair` finishes it, after all other files
-have been checked, too. The rules are those of raftd.storage.segment, and these. The snapshot's last
-entry has index S and term T:
+have been checked too. The rules of raftd.storage.segment apply, and so do the following, in which
+the snapshot's last entry has index S and term T:
 
 * The segments' sequences have no gap. Every segment except the last is sealed. If the last one is
-  empty, the previous one may be unsealed, too: the crash came between making one and sealing the
-  other.
+  empty, the previous one may be unsealed too: the crash occurred between creating one and sealing
+  the other.
 * Replay starts at the last segment with the restart flag, or else at the first segment. Older
   segments are deleted. That is safe, because the flag is written only when the snapshot that
   replaces the old log is durable.
-* The log must begin at S + 1 or earlier. A gap is damage.
+* The log must begin at S + 1 or earlier. A gap is corruption.
 * If the log ends before S, or its entry S does not have the term T, a crash came after the snapshot
   became durable and before the log was restarted. Then the log restarts at S + 1 (Figure 13, rules
   6 and 7). Otherwise the entries after S stay.
@@ -65,7 +65,7 @@ class Recovery:
         self.rewrites: list[Rewrite] = []
 
     def repair(self, files: Files) -> None:
-        """Make durable what was read, and finish what a crash interrupted. It can be repeated."""
+        """Make the data just read durable, and finish what a crash interrupted. Idempotent."""
         files.fsync_dir(self.directory)
         for path in self.unlinks:
             files.unlink(path)
@@ -194,8 +194,9 @@ def _end_of_log(recovery: Recovery, scans: list[Scan]) -> None:
     """Plan how to remove a torn write, and what to write again.
 
     The last frame is written again unchanged. If the process died between its write and its
-    fdatasync, or that fdatasync failed, the frame may be only in the system's cache and still look
-    durable; a second fsync would not tell. The same is true of the seal before an empty segment.
+    fdatasync, or that fdatasync failed, the frame may be only in the page cache and still look
+    durable, and a second fsync would not detect that. The same applies to the seal before an empty
+    segment.
     """
     last = scans[-1]
     if last.seal is not None:
@@ -247,7 +248,7 @@ def _agree_with_snapshot(recovery: Recovery, snapshot: SnapshotMetadata) -> None
 
 
 def _unreadable(files: Files, path: Path, before: Scan | None) -> None:
-    """Check whether a crash can have left the newest segment without a valid header."""
+    """Raise DirectoryDamaged unless a crash explains the newest segment's invalid header."""
     if before is None or before.seal is not None or not _is_empty(files, path):
         raise DirectoryDamaged(
             path,
@@ -258,7 +259,7 @@ def _unreadable(files: Files, path: Path, before: Scan | None) -> None:
 
 
 def _is_empty(files: Files, path: Path) -> bool:
-    """Whether there are only zeros after the header."""
+    """Return whether the file contains only zeros after the header."""
     size = files.size(path) or 0
     handle = files.open(path)
     try:

@@ -26,7 +26,7 @@ _LAST_TYPE = max(EntryType)
 
 
 class Replay:
-    """`replay` extends `index` and `configurations`, which has (index, configuration) pairs."""
+    """Builds the log's `index`, and its `configurations` as (index, configuration) pairs."""
 
     def __init__(self) -> None:
         self.index = Index(1)
@@ -35,7 +35,7 @@ class Replay:
     def replay(self, scan: Scan) -> None:
         """Append the entries of one more segment. Raises DirectoryDamaged.
 
-        A start spends most of its time here."""
+        Most of the startup time is spent here."""
         unpack, sequence = HEADER.unpack_from, scan.header.sequence << OFFSET_BITS
         expected, term_now = self.index.next_index, self.index.last_term
         append = self.index.words.append

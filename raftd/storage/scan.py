@@ -1,6 +1,6 @@
-"""Reads one segment: `Scan.frames` yields the frames, and then `Scan` says how the segment ends.
+"""Reads one segment: `Scan.frames` yields the frames, and `Scan` then describes how it ends.
 
-raftd.storage.segment describes the format. Anything that no crash can leave raises
+raftd.storage.segment describes the format. Anything that a crash cannot explain raises
 DirectoryDamaged. A length is used only after its checksum has been verified. At most 1 MiB of the
 file is in memory, or one frame.
 """
@@ -116,7 +116,7 @@ class Scan:
     def damage(
         self, offset: int, reason: str, first: int | None = None, last: int | None = None
     ) -> DirectoryDamaged:
-        """Return the error to raise. Entries are in doubt from `first` on, or from the next one."""
+        """Return the error to raise. It affects entries from `first`, by default the next one."""
         index = self._next_index if first is None else first
         return DirectoryDamaged(
             self.path, reason, offset=offset, first_index=index, last_index=last
@@ -151,12 +151,12 @@ class Scan:
         self._must_end(self.end, "there are bytes after the end of the segment")
 
     def _file_ends(self, position: int) -> None:
-        """Handle a file that was cut: fewer bytes are left than a frame header has."""
+        """Handle a truncated file, in which fewer bytes remain than a frame header needs."""
         if any(self._read(position, FRAME_HEADER)):
             self.torn = Torn(position, self._size)
 
     def _no_frame_header(self, position: int) -> None:
-        """Find out whether the log ends here, or there is a torn write, or damage."""
+        """Determine whether this is the end of the log, a torn write, or corruption."""
         start = position + FRAME_HEADER
         end = self._content_end(position)
         if end == position:
@@ -175,7 +175,7 @@ class Scan:
         self.torn = Torn(position, end)
 
     def _broken_frame(self, position: int, stop: int, zeros: int, indexes: tuple[int, int]) -> None:
-        """Find out whether a frame with a valid header and an invalid body is torn or damaged."""
+        """Determine whether a frame with a valid header and an invalid body is torn or corrupt."""
         frame = self._read(position, stop - position)
         if frame[-1] != 0 and zero_sectors(frame, position) <= zeros:
             raise self.damage(position, "the checksum of a frame is wrong", *indexes)

@@ -47,18 +47,18 @@ file's name, and the file is not larger than it says. A frame is valid if and on
 and the tag are right, it lies inside the file, and its records are valid. The checksum covers salt
 and offset, so bytes from another file or another position are never taken for a frame.
 
-What each crash leaves: the disk writes a sector of 512 bytes as a whole or not at all. Of the
-sectors of one write, any may be missing. If the process is killed during a write, the first part of
-it may be there. Frame headers never cross a sector. So there are two cases:
-* A crash while a segment is made leaves a temporary file, which is removed. After the rename, it
+Crash behavior: the disk writes a 512-byte sector completely or not at all. Any sectors of a single
+write may be missing. If the process is killed during a write, only the first part may be present.
+Frame headers never cross a sector boundary. There are therefore two cases:
+* A crash while a segment is created leaves a temporary file, which is removed. After the rename, it
   leaves an empty newest segment, while the previous one has no seal or a torn one. The empty
-  segment is removed, unless it has the restart flag: then it counts.
+  segment is removed, unless it has the restart flag, in which case it takes effect.
 * A crash while a frame is written leaves a torn write. That can only be the last frame of the last
   segment. It is accepted if and only if only zeros follow it, and one of these is true: the file
   ends inside the frame; its end mark is zero; it has more zero sectors than its header says; its
   header ends in zeros; or its header is zero up to the end of the sector, later sectors are not,
-  and they contain no valid frame header. Everything else is damage, also in the last frame, because
-  no crash causes it.
+  and they contain no valid frame header. Everything else is corruption, even in the last frame,
+  because a crash cannot cause it.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ _CRC_AT = SECTOR - 4
 _RESTART = 1
 _ZERO_SECTOR = bytes(SECTOR)
 _ENDS = tuple(bytes(ALIGN - 1 - over) + bytes([END_MARK]) for over in range(ALIGN))
-"""The end of a frame whose records end so many bytes after a multiple of ALIGN."""
+"""The padding and end mark of a frame, indexed by the length of its records modulo ALIGN."""
 _NAME = re.compile(r"([0-9]{8,})-([0-9]{16,})\.seg")
 
 
@@ -223,12 +223,12 @@ class Segment:
         self.sealed = False
 
     def has_room(self, length: int) -> bool:
-        """Whether a frame with `length` bytes of records fits."""
+        """Return whether a frame with `length` bytes of records fits."""
         return not self.sealed and self.used + frame_size(length) <= self.limit
 
 
 def make(files: Files, path: Path, size: int, header: Header | None) -> None:
-    """Create and fsync a file of `size` bytes: zeros, after `header` if there is one yet."""
+    """Create and fsync a zero-filled file of `size` bytes that begins with `header`, if given."""
     handle = files.create(path)
     try:
         files.write_zeros(handle, size, 0)

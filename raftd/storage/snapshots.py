@@ -1,4 +1,4 @@
-"""Snapshots on disk: checks the newest one at a start, and replaces it with newer ones.
+"""Snapshots on disk: verifies the newest one at startup, and replaces it with newer ones.
 
     snapshots/INDEX-TERM.snap    the state machine's own bytes (16 digits, and as many as it takes)
     snapshots/INDEX-TERM.meta    a document (raftd.storage.document) with its SnapshotMetadata
@@ -6,13 +6,13 @@
 
 A snapshot exists if and only if its .meta does. It is valid if and only if the .meta is valid and
 agrees with its name, and the .snap has the size and SHA-256 from the .meta. Only the snapshot with
-the highest index is used. If it is not valid, the directory is damaged. An older one would not have
-everything that the node has confirmed to others, and the log might begin too late for it.
+the highest index is used. If it is not valid, the directory is corrupt. An older one would not have
+everything that the node has acknowledged, and the log might begin too late for it.
 
 To adopt a snapshot, raftd fsyncs the file, renames it to .snap, fsyncs the directory, writes the
-.meta, and removes older snapshots. The new snapshot counts as soon as its .meta is durable. A crash
+.meta, and removes older snapshots. The new snapshot takes effect when its .meta is durable. A crash
 before that leaves the old snapshot, and possibly a .snap without .meta. A crash after it leaves the
-new snapshot, and possibly parts of older ones. A start removes what is not needed.
+new snapshot, and possibly parts of older ones. The next start removes the leftovers.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Snapshots:
         return None if self.newest is None else self._path(self.newest, "snap")
 
     def settle(self) -> list[str]:
-        """Make durable what was read, and remove leftovers. Returns a sentence about each."""
+        """Sync the directory, and remove leftover files. Return a log message for each."""
         self._files.fsync_dir(self._directory)
         return self._remove_others(temporary=True)
 
@@ -109,9 +109,9 @@ class Snapshots:
     def sync(self, path: Path, metadata: SnapshotMetadata) -> SnapshotMetadata:
         """fsync the file at `path`, from `new_path`. Returns its metadata with size and checksum.
 
-        If `metadata` has a checksum already, they must be the same. This is the slow part of an
-        adoption, and it changes nothing else. Raises SnapshotRejected, DiskFull, and then removes
-        the file, because nobody knows what a failed fsync has left of it.
+        If `metadata` already has a checksum, the file must match it. This is the slow part of an
+        adoption, and it changes nothing else. Raises SnapshotRejected or DiskFull after removing
+        the file, because its contents are unknown after a failed fsync.
         """
         handle = self._files.open(path)
         try:

@@ -1,8 +1,8 @@
-"""Makes new segments, when one is needed or in advance, as a spare.
+"""Creates new log segments, either on demand or in advance as a spare.
 
-A new segment is complete and durable under a temporary name before it gets its own (see
-raftd.storage.segment). So if the disk is full, nothing has changed. Without space for a whole
-segment, a small one is made, so that the node goes on while snapshots free the older ones.
+A new segment is complete and durable under a temporary name before it is renamed (see
+raftd.storage.segment), so a full disk changes nothing. Without space for a full-size segment,
+a small one is created, so that the node keeps running while snapshots free older segments.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ from raftd.storage.files import Files
 from raftd.storage.segment import MIN_SEGMENT, SECTOR, Header
 
 SMALL = 8
-"""A small segment is this part of a whole one: 8 MiB of 64."""
+"""The size of a full segment divided by that of a small one: 64 MiB and 8 MiB by default."""
 
 
 class SegmentSupply:
-    """Only one thread at a time may call `take`. `prepare_spare` is thread-safe."""
+    """Creates segments. Only one thread at a time may call `take`. `prepare_spare` is
+    thread-safe."""
 
     def __init__(self, files: Files, directory: Path, segment_bytes: int) -> None:
         self._files = files
@@ -38,10 +39,10 @@ class SegmentSupply:
         self.spare_bytes = 0
         """The size of the spare segment, or 0 if there is none."""
         self.is_short = False
-        """Whether there was no space for the last whole segment that was wanted."""
+        """Whether the last attempt to create a full-size segment ran out of space."""
 
     def prepare_spare(self) -> None:
-        """Make a spare segment, unless there is one or another thread makes it. Raises DiskFull."""
+        """Create a spare segment, unless one exists or is being created. Raises DiskFull."""
         if not self._preparing.acquire(blocking=False):
             return
         try:
@@ -54,8 +55,8 @@ class SegmentSupply:
             self._preparing.release()
 
     def take(self, header: Header, least: int) -> tuple[Path, Header]:
-        """Make a durable segment with this header and no frames. Return its temporary name, and the
-        header: without space for its size, the segment is small, if `least` bytes are enough.
+        """Create a durable, empty segment with this header. Return its temporary path and actual
+        header. If space is short, the segment is small, provided that it has `least` bytes.
 
         Raises DiskFull.
         """
@@ -80,7 +81,7 @@ class SegmentSupply:
         return self._next, header
 
     def _make(self, path: Path, size: int, header: Header | None, least: int) -> int:
-        """Make a segment of `size` bytes, or a small one. Returns its size. Raises DiskFull."""
+        """Create a segment of `size` bytes, or a small one. Return its size. Raises DiskFull."""
         small = self._small_bytes
         try:
             with self._space_for(path):

@@ -1,4 +1,4 @@
-"""The log on disk: a sequence of segments that grows only at its end, and an index of it in memory.
+"""The write-ahead log: an append-only sequence of segment files, with an index in memory.
 
 `append` makes entries durable with one write and one fdatasync. `read` may run in other threads at
 the same time, and returns only durable entries. `compact` deletes the oldest segments. See
@@ -44,10 +44,11 @@ class SegmentDescription(msgspec.Struct, frozen=True):
 
 
 class Wal:
-    """Only one thread at a time may append, restart or close the log. All else is thread-safe."""
+    """The open log. Only one thread at a time may append, restart or close it. All other methods
+    are thread-safe."""
 
     def __init__(self, files: Files, recovery: Recovery, segment_bytes: int) -> None:
-        """Call `recovery.repair` first."""
+        """Open the log that `recovery` found. Call `recovery.repair` before writing to it."""
         self._files = files
         self._directory = recovery.directory
         self._segment_bytes = segment_bytes
@@ -58,7 +59,7 @@ class Wal:
         self._supply = SegmentSupply(files, recovery.directory, segment_bytes)
         self._handle = files.open(self._active.path)
         self._unfinished = 0
-        """bytes after the last frame that remain of a write for which the disk was too full"""
+        """How many bytes after the last frame remain from a write that ran out of space."""
 
     @classmethod
     def create(
@@ -82,7 +83,7 @@ class Wal:
 
     @property
     def last_index(self) -> int:
-        """One less than `first_index` if the log is empty."""
+        """The last entry's index, or `first_index` - 1 if the log is empty."""
         return self._index.last_index
 
     @property
@@ -92,7 +93,7 @@ class Wal:
 
     @property
     def size_bytes(self) -> int:
-        """Includes the spare segment."""
+        """The size of all segment files, including the spare segment."""
         with self._lock:
             sizes = sum(segment.header.size for segment in self._segments)
         return sizes + self._supply.spare_bytes
@@ -200,7 +201,7 @@ class Wal:
                 pass
 
     def prepare_restart(self, first_index: int) -> tuple[Path, Header]:
-        """Make the first segment of an empty log that continues at `first_index`.
+        """Create the first segment of an empty log that continues at `first_index`.
 
         Raises DiskFull.
         """
@@ -225,7 +226,7 @@ class Wal:
         self._files.unlink(prepared[0])
 
     def prepare_spare(self) -> None:
-        """Make the next segment in advance, so that no save must wait for it. Raises DiskFull."""
+        """Preallocate the next segment, so that no save has to wait for it. Raises DiskFull."""
         self._supply.prepare_spare()
 
     def settle(self) -> None:
@@ -314,7 +315,7 @@ class Wal:
         return True
 
     def _unlink(self, segment: Segment) -> None:
-        """Segments are deleted one by one, so that no crash leaves a gap between them."""
+        """Delete a segment durably before the next one, so that a crash cannot leave a gap."""
         self._files.unlink(segment.path)
         self._files.fsync_dir(self._directory)
 

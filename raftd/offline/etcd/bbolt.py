@@ -1,4 +1,4 @@
-"""`Reader` reads the files of bbolt, etcd's database. raftd.etcd.bbolt describes them."""
+"""`Reader` reads files of bbolt, etcd's database. raftd.etcd.bbolt describes the format."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ _MAX_DEPTH = 64
 
 
 class Malformed(ValueError):
-    """The message says what is wrong with the file."""
+    """The file is invalid. The message gives the reason."""
 
 
 def begins_like_one(file: BinaryIO) -> bool:
+    """Return whether the file begins like a bbolt database."""
     file.seek(HEADER.size)
     return file.read(len(MAGIC)) == MAGIC
 
@@ -50,7 +51,7 @@ class Reader:
     def pairs(
         self, bucket: bytes, progress: Callable[[int], None] = lambda _: None
     ) -> Iterator[Pair]:
-        """Keys in ascending order, with their values. `progress` gets the bytes read so far."""
+        """Yield (key, value) in ascending key order. `progress` gets the bytes read so far."""
         seen: set[int] = set()
         last, pages = b"", 0
         for pair in self._walk(self._root(bucket, seen), seen, 0):
@@ -63,7 +64,7 @@ class Reader:
             yield pair
 
     def last_key(self, bucket: bytes) -> bytes:
-        """Empty if there is none."""
+        """Return the last key in the bucket, or b"" if the bucket is empty or missing."""
         seen: set[int] = set()
         return next(self._walk(self._root(bucket, seen), seen, 0, only_last=True), (b"", b""))[0]
 
@@ -76,7 +77,7 @@ class Reader:
         return self._node(root, seen) if root else head[BUCKET.size :]
 
     def _meta(self, page: int) -> tuple[int, int] | None:
-        """The transaction and the root, if the page is valid."""
+        """Return the transaction ID and root page from a meta page, or None if it is invalid."""
         data = self._read(page * self._page_size + HEADER.size, META.size + 8)
         magic, version, _, _, root, *_, transaction = META.unpack_from(data)
         is_valid = (magic, version, data[-8:]) == (MAGIC, VERSION, fnv1a(data[:-8]))

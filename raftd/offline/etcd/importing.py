@@ -1,8 +1,8 @@
-"""`EtcdSource`: makes the state of a new cluster from a snapshot of etcd.
+"""`EtcdSource` creates the state of a new cluster from an etcd snapshot.
 
 Each key keeps its revisions and its version, but no history. The state depends only on the file,
-`keep_leases` and the first index, so each host can make its own. The file is read twice, to find
-the newest changes and then for their values, so that no list of keys has to fit into memory.
+`keep_leases` and the first index, so each host can create it independently. The file is read twice,
+first to find the newest changes and then for their values, so that the keys need not fit in memory.
 """
 
 # ruff: noqa: S608 - statements are made of constants
@@ -39,10 +39,11 @@ from raftd.storage.files import REAL_FILES
 
 MAX_VALUE_BYTES = 2 << 20
 _LEAST_TTL_MS = 7000
-"""What the default election timeouts need. A host's own settings must not change the state."""
+"""The minimum TTL for the default election timeouts. Local settings must not affect the state."""
 _TERM = 1
 _WRITER = writers.stored("etcd", writers.IMPORTED)
 _NAMED = 5
+"""How many examples of each kind of unsupported data an error message lists."""
 _MISFITS = {
     "keys under raftd/": f"SELECT key FROM items WHERE NOT ({VISIBLE})",
     f"keys of over {MAX_KEY_BYTES} bytes": (
@@ -59,8 +60,8 @@ _MISFITS = {
 
 
 class EtcdSource:
-    """A `Source` for a cluster of `members`, and a node with this `port`. Raises NoBackup,
-    OSError."""
+    """A `Source` that reads an etcd snapshot, for a cluster of `members`. `port` is the restored
+    node's [etcd] section. Raises NoBackup, OSError."""
 
     def __init__(
         self,
@@ -129,7 +130,7 @@ class EtcdSource:
         cursor.execute("UPDATE position SET last_applied_term = ?", (_TERM,))
 
     def _add_clients(self, cursor: sqlite3.Cursor, origin: tuple[int, str, int]) -> None:
-        """Each gets one of the unused revisions after etcd's last."""
+        """Insert the imported users as clients, each at an unused revision after etcd's last."""
         clients = self._users.clients.items()
         for revision, (name, client) in enumerate(clients, self._snapshot.revision + 1):
             key, event = entry_key(name), event_id(revision, 1)
@@ -140,7 +141,7 @@ class EtcdSource:
             )
 
     def _events(self, activity: str) -> Iterator[tuple[int, Message]]:
-        """Each change, and for a put the id of its event."""
+        """Yield (event ID, change) for each change. The ID is 0 for a deletion."""
         event = 0
         for change in self._snapshot.changes(activity):
             if not change.version:

@@ -1,4 +1,4 @@
-"""`Snapshot` reads a file of `etcdctl snapshot save`. raftd.etcd.snapshot_file describes it."""
+"""Reads files from `etcdctl snapshot save`. raftd.etcd.snapshot_file describes the format."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PIECE = 1 << 20
 
 
 class Snapshot:
-    """Everything here raises Malformed and OSError."""
+    """A verified etcd snapshot. The constructor and all methods raise Malformed and OSError."""
 
     def __init__(self, file: BinaryIO) -> None:
         self.size = file.seek(0, os.SEEK_END) - _HASH_BYTES
@@ -40,7 +40,7 @@ class Snapshot:
         self.revision = max([1, *(_revision(each) for each in ends if each)])
 
     def leases(self) -> Iterator[tuple[int, int]]:
-        """IDs and TTLs in seconds."""
+        """Yield the ID and the TTL in seconds of each lease."""
         for name, value in self._database.pairs(b"lease"):
             lease = _decode(pb.StoredLease, value)
             if not lease.ID or name != lease.ID.to_bytes(8, signed=True):
@@ -48,7 +48,7 @@ class Snapshot:
             yield lease.ID, lease.TTL
 
     def changes(self, activity: str) -> Iterator[Message]:
-        """KeyValues, the oldest first. A deletion has version 0. Shows its progress."""
+        """Yield all KeyValues, oldest first, and show the progress. A deletion has version 0."""
         progress = Progress(activity, self.size)
         for name, value in self._database.pairs(b"key", progress):
             revision, change = _revision(name), _decode(pb.KeyValue, value)

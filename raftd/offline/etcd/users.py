@@ -1,7 +1,7 @@
-"""`Users`: etcd's users as clients of raftd, with no more rights than they had.
+"""Converts etcd's users to raftd clients, without granting any additional permissions.
 
-Only prefixes can be kept. In raftd, who may write may also read, so a right to write is kept only
-where the user could read as well.
+Only permissions on prefixes can be imported. In raftd, write access implies read access, so a write
+permission is imported only where the user could also read.
 """
 
 from __future__ import annotations
@@ -28,12 +28,14 @@ _VERBS = {_READ: "read", _WRITE: "write", _READ_WRITE: "read and write"}
 
 
 class Users:
-    """There are none if authentication was off. Raises Malformed, OSError."""
+    """The users in a snapshot, or none if authentication was off. Raises Malformed, OSError."""
 
     def __init__(self, database: Reader) -> None:
         self.clients: dict[str, Client] = {}
         self.left_out: list[str] = []
+        """A description of each user or permission that could not be imported."""
         self.were_checked = (b"authEnabled", b"\1") in database.pairs(b"auth")
+        """Whether authentication was enabled in etcd."""
         if not self.were_checked:
             return
         try:
@@ -64,7 +66,7 @@ class Users:
     def _prefixes(
         self, name: str, permissions: Iterable[Message]
     ) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
-        """Those that it may only read, and those that it may write."""
+        """Return the user's read-only prefixes and writable prefixes."""
         read, write = set[bytes](), set[bytes]()
         for each in permissions:
             prefix = _prefix_of(each)
@@ -85,7 +87,7 @@ class Users:
         return tuple(sorted(read - write)), tuple(sorted(write))
 
     def report(self, port: Etcd) -> None:
-        """`port` is that of the restored node."""
+        """Print the imported users and any warnings. `port` is the node's [etcd] section."""
         if self.clients:
             click.echo("\n".join(["etcd's users are now these clients:", *table_of(self.clients)]))
         for each in dict.fromkeys(self.left_out):
