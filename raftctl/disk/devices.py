@@ -27,7 +27,7 @@ def check_device(copy: Copy, before: Copy | None, resources: str) -> str:
     if before is not None and view.disk != rules.DISKLESS:
         if real != os.path.realpath(before.device):
             refuse(
-                f"{copy.name} is working on {before.device}: to replace that device, run"
+                f"{copy.name} is attached to {before.device}: to replace that device, run"
                 f" `raftctl disks remove {copy.name}` first"
             )
         return before.record.id

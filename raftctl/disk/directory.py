@@ -51,7 +51,10 @@ def check_unused(path: str) -> None:
     elif inner := [each for _, each in mounts() if Path(each).is_relative_to(path)]:
         reason = f"has a file system mounted on {inner[0]}: unmount it first"
     elif users := users_of(path):
-        reason = f"is in use by {', '.join(users)}: stop the service, and leave the directory"
+        reason = (
+            f"is in use by {', '.join(users)}: stop the service, and change any shells to another"
+            " directory"
+        )
     else:
         return
     refuse(f"{path} {reason}")

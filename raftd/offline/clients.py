@@ -27,10 +27,10 @@ def say_clients(state: Path) -> None:
     if not clients:
         return
     lines = [
-        "These clients may connect, even if they were removed after the data was saved:",
+        "These clients can connect, even if they were removed after the data was saved:",
         *table_of(clients),
-        "Remove unwanted ones with `raftctl clients remove NAME`. The others need the new",
-        "output of `raftctl clients ca`, unless [etcd] has a cert_file.",
+        "Remove unwanted clients with `raftctl clients remove NAME`. Give the others the",
+        "new CA certificate from `raftctl clients ca`, unless [etcd] sets cert_file.",
     ]
     click.echo("\n".join(lines) + "\n")
 

@@ -25,24 +25,28 @@ from raftd.storage.files import naming
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
-@click.command("export", short_help="Turn a backup into a snapshot for etcd.")
+@click.command("export", short_help="Convert a backup to an etcd snapshot.")
 @click.argument("backup", metavar="BACKUP", type=_FILE)
 @click.argument("file", metavar="FILE", type=_FILE)
 @OUTPUT
 def export(backup: Path, file: Path, output: str) -> None:
-    """Write the keys and leases of BACKUP to the new FILE, for `etcdutl snapshot restore`.
+    """Convert BACKUP to an etcd snapshot in the new file FILE.
 
-    BACKUP comes from `raftctl snapshot save`. Keys keep their revisions, versions and leases. Their
-    history, the keys under raftd/ and their leases are left out. Cut the clients off before you
-    save BACKUP: otherwise etcd uses revisions again that they have seen, and two could hold the
-    same lock.
+    Use this command to migrate from raftd to etcd. Create BACKUP with `raftctl snapshot save`, and
+    load FILE with `etcdutl snapshot restore`.
+
+    Keys keep their revisions, versions and leases. Their history is not exported, and neither are
+    the keys under raftd/ and their leases.
+
+    Disconnect all clients before you save BACKUP. Otherwise, etcd reuses revisions that clients
+    have already seen, and two clients could hold the same lock.
     """
     report(output, partial(_export, backup, file))
 
 
 def _export(backup: Path, file: Path) -> dict[str, object]:
     if os.path.lexists(file):
-        say.fail(f"{file} exists; choose another name", ExitStatus.USAGE)
+        say.fail(f"{file} already exists; choose another name", ExitStatus.USAGE)
     if not os.access(file.parent, os.W_OK):
         say.fail(f"cannot write to {file.parent}; choose another directory", ExitStatus.USAGE)
     with (
@@ -62,7 +66,9 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
     command = shlex.join(
         ["etcdutl", "snapshot", "restore", str(file.absolute()), "--data-dir", "DIR"]
     )
-    click.echo(f"\nOn each host of etcd, run this with its member's options:\n\n    {command}")
+    click.echo(
+        f"\nOn each etcd host, run this command with that member's options:\n\n    {command}"
+    )
     return {"file": str(file), **counts}
 
 

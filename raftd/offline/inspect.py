@@ -29,21 +29,25 @@ DIRECTORY = click.argument(
 )
 
 
-@click.command("inspect", short_help="Check the data directory of a stopped node.")
+@click.command("inspect", short_help="Check the data directory of a stopped node for corruption.")
 @DIRECTORY
 @click.option(
     "--entries",
     "wanted",
     metavar="FIRST[-LAST]",
-    help="Show these entries of the log, even from a damaged directory.",
+    help="Show these log entries. This also works if the directory is corrupt.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object, for scripts.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as a JSON object.")
 def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
-    """Read the whole data directory DIR of a stopped node and verify every checksum.
+    """Check the data directory DIR of a stopped node for corruption.
 
-    This changes nothing. The exit status is 0 if the node can start with these data, 65 if they are
-    damaged or DIR is not a data directory, 75 if a running node uses DIR, and 64 if DIR or the
-    entry does not exist.
+    Use this command to find out why a node does not start, or to compare the surviving nodes before
+    `raftd recover`. It reads the whole directory, verifies every checksum, and shows the node's
+    term, members, snapshots and log. It does not modify the data.
+
+    The exit status is 0 if the data is intact, 65 if the data is corrupt or DIR is not a data
+    directory, 75 if a running node is using DIR, and 64 if DIR or the requested entries do not
+    exist.
     """
     asked = _range(wanted) if wanted is not None else None
     with offline.exit_statuses(), offline.open_stopped(directory) as stopped:
@@ -85,7 +89,7 @@ def _show(stopped: Stopped, found: Survey, loaded: Found | None) -> None:
         click.echo()
         for note in loaded.recovery.notes:
             click.echo(f"The next start will report: {offline.clean(note)}.")
-        click.echo("No damage found: all checksums are right, and the node can start.")
+        click.echo("No corruption found: all checksums are valid, and the node can start.")
 
 
 def _identity_rows(found: Survey) -> list[tuple[str, str]]:
@@ -105,7 +109,7 @@ def _identity_rows(found: Survey) -> list[tuple[str, str]]:
         vote = found.hard_state.voted_for
         text = f"{found.hard_state.current_term}, {f'voted for {vote}' if vote else 'no vote'}"
         if found.one_slot_only:
-            text += " (one of its two copies is damaged)"
+            text += " (one of the two copies is corrupt)"
         pairs.append(("Term", text))
     return pairs
 
@@ -135,7 +139,7 @@ def _segment_row(each: SegmentFound) -> list[str]:
         str(each.last_term) if some else "-",
         str(each.end),
         str(each.size),
-        each.state if not each.torn else f"an unfinished write of {each.torn} bytes at its end",
+        each.state if not each.torn else f"ends with an incomplete write of {each.torn} bytes",
     ]
 
 
@@ -158,7 +162,7 @@ def _show_entries(
         has = f"has entries {loaded.first_index} to {loaded.last_index}"
         if loaded.first_index > loaded.last_index:
             has = "is empty"
-        say.fail(f"no {which}: the log {has}", ExitStatus.USAGE)
+        say.fail(f"cannot find {which}: the log {has}", ExitStatus.USAGE)
     offline.table((" INDEX", " TERM", "TIME", "KIND", "WHO", "WHAT"), lines)
 
 
@@ -182,7 +186,7 @@ def _range(text: str) -> tuple[int, int]:
     first, _, last = text.partition("-")
     if not first.isdecimal() or not (last.isdecimal() or "-" not in text) or len(text) > 40:
         raise click.BadParameter(
-            f"{text!r} is not a range; write 7 or 7-12.", param_hint="--entries"
+            f"{text!r} is not an index or a range; use the form 7 or 7-12.", param_hint="--entries"
         )
     if int(last or first) < int(first):
         raise click.BadParameter(f"{text!r} ends before it begins.", param_hint="--entries")

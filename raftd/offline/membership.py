@@ -22,11 +22,11 @@ def demand_key(stopped: Stopped, loaded: Found) -> None:
     try:
         if store.load().key is not None or not members.keys or members.with_authority:
             return
-        reason = "it is missing"
+        reason = "the file is missing"
     except DirectoryDamaged as error:
         reason = error.reason
     raise DirectoryMismatch(
         store.path,
-        f"{reason}, so this node has no key; remove the member and add it again or, if no majority"
-        " is left, use `raftd recover`",
+        f"{reason}, so this node has no key; remove the member and add it again, or run"
+        " `raftd recover` if the cluster has permanently lost its quorum",
     )

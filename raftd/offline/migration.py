@@ -123,10 +123,10 @@ class _Migration:
         errors.sync(self._stopped.path)
         how = f"`raftd inspect {kept} --entries 1-{skipped.last}` lists them"
         if (kept / KEYS).exists():
-            how = f"to recover their keys, run `raftd restore {kept / KEYS}` for a spare node"
+            how = f"to recover their keys, run `raftd restore {kept / KEYS}` on a spare node"
         log.warning(
-            "raftd 0.1.0 has skipped commands of another 0.1.0 up to entry %d, and their changes"
-            " are not in the store. %s has a copy of that log; %s (see upgrade.md)",
+            "raftd 0.1.0 skipped commands that another 0.1.0 release wrote, up to entry %d, so"
+            " their changes are not in the store. %s has a copy of that log; %s (see upgrade.md)",
             skipped.last,
             kept,
             how,

@@ -56,8 +56,8 @@ def become_owner_of(directory: Path) -> None:
         os.scandir(directory).close()
     except PermissionError:
         say.fail(
-            f"{directory}: user {name} controls it, so root opens it with the rights of {name},"
-            " which are not enough; move it, for example to /var/tmp",
+            f"{directory}: permission denied: user {name} owns this directory or a parent, so raftd"
+            f" opens it as {name} instead of root; move it elsewhere, for example to /var/tmp",
             ExitStatus.USAGE,
         )
     except OSError:
@@ -91,15 +91,16 @@ def demand(digest: str, given: str | None, command: str) -> None:
     """Exit unless the user confirms the plan by its hash, either with --yes (`given`) or at a
     prompt."""
     if given is None and sys.stdin.isatty():
-        given = click.prompt(f"Type {digest} to do it", default="", show_default=False)
+        given = click.prompt(f"Type {digest} to confirm", default="", show_default=False)
     if given is None:
         say.fail(
-            f"nothing was changed; to do this, run: {command} --yes {digest}", ExitStatus.USAGE
+            f"nothing was changed; to confirm this plan, run: {command} --yes {digest}",
+            ExitStatus.USAGE,
         )
     elif given.strip() != digest:
         say.fail(
-            f"nothing was changed: the hash of this plan is {digest}, not {given.strip()!r}; read"
-            " the plan again",
+            f"nothing was changed: the hash of this plan is {digest}, not {given.strip()!r}; review"
+            " the plan and confirm it with the current hash",
             ExitStatus.USAGE,
         )
 
@@ -156,7 +157,7 @@ def open_stopped(directory: Path) -> Stopped:
     try:
         return Stopped(RealFiles(), directory, last_applied)
     except DirectoryMismatch as error:
-        raise DirectoryMismatch(directory, "this is not a data directory of raftd") from error
+        raise DirectoryMismatch(directory, "not a raftd data directory") from error
 
 
 def last_applied(directory: Path) -> int:

@@ -50,30 +50,34 @@ class Plan(msgspec.Struct, frozen=True):
     snapshot_index: int
 
 
-@click.command(
-    "recover", short_help="Continue with the data of one node after losing the majority."
-)
+@click.command("recover", short_help="Recover from permanent quorum loss with one node's data.")
 @DIRECTORY
 @click.option(
     "--yes",
     "digest",
     metavar="HASH",
-    help="Confirm the plan with this hash. Default: ask for it.",
+    help="Confirm the plan that has this hash. Default: prompt for the hash.",
 )
 @click.option(
     "--to",
     "file",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Change nothing in DIR, but write its state to the backup FILE. `raftd restore` makes a "
-    "cluster of any size from it.",
+    help="Write the node's state to the new backup FILE, and leave DIR unchanged. `raftd restore` "
+    "can create a cluster of any size from this backup.",
 )
 def recover(directory: Path, digest: str | None, file: Path | None) -> None:
-    """Start a new cluster from the stopped node in DIR, after the old one has lost its majority.
+    """Create a new cluster from the data directory DIR of a stopped node.
 
-    Entries that this node does not have are lost. So first compare all remaining nodes with `raftd
-    inspect`, and choose the one whose last entry has the highest term; of several, the one with the
-    highest index. The new cluster has a new id. Old members can join it only with empty data
+    Use this command for disaster recovery when the cluster has permanently lost its quorum. It
+    shows a plan and asks you to confirm it. The node then becomes the only voter of a new cluster
+    with a new cluster ID. The old data is saved in DIR/before-recover-TIME.
+
+    Log entries that this node does not have are lost, so choose the node with the newest data. Stop
+    all surviving nodes, run `raftd inspect` on each, and choose the node whose last entry has the
+    highest term. If several have the same term, choose the one with the highest index.
+
+    Recover only one node. The other members can join the new cluster only with empty data
     directories.
     """
     with offline.exit_statuses(), _created(file) as target:
@@ -85,13 +89,13 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
             loaded = stopped.load()
             if not loaded.last_index:
                 raise DirectoryMismatch(
-                    directory, "its log is empty, so there is nothing to recover"
+                    directory, "the log is empty, so there is nothing to recover"
                 )
             plan = _plan(stopped, loaded)
             if target is not None:
                 offline.rows(_data(plan, directory))
                 _write_backup(stopped, loaded, plan, target)
-                click.echo(f"\nWrote {file}; nothing was changed in {stopped.path}.")
+                click.echo(f"\nWrote the backup {file}; nothing was changed in {stopped.path}.")
                 return
             has_keys = bool(membership.newest(loaded).keys)
             offline.rows([*_data(plan, directory), *_new_cluster(plan, has_keys=has_keys)])
@@ -111,7 +115,9 @@ def _created(file: Path | None) -> Iterator[BinaryIO | None]:
         yield None
         return
     if file.exists():
-        raise FileExistsError(errno.EEXIST, "this file exists; choose another name", str(file))
+        raise FileExistsError(
+            errno.EEXIST, "the file already exists; choose another name", str(file)
+        )
     try:
         with backup.create(file) as target:
             yield target
@@ -148,30 +154,31 @@ def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
     return [
         ("Directory", str(directory)),
         ("Node", f"{plan.node}, of cluster {plan.cluster_id.hex()}"),
-        ("Kept", f"all entries up to {plan.last_index} of term {plan.last_term}{written};"),
+        ("Kept", f"all entries up to {plan.last_index} of term {plan.last_term}{written},"),
         ("", "including entries that may never have been acknowledged"),
-        ("Lost", f"all entries after {plan.last_index}, even acknowledged ones"),
+        ("Lost", f"all entries after {plan.last_index}, even if they were acknowledged"),
     ]
 
 
 def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
-    """What happens to the members."""
-    excluded = [("Excluded", "no other member")]
+    """Return the rows that describe what happens to the members."""
+    excluded = [("Excluded", "no other members")]
     if others := [name for name in plan.members if name != plan.node]:
         excluded = [
-            ("Excluded", f"{', '.join(others)}. Do not recover these too, because each of them"),
-            ("", "would become another cluster, with other data. Stop them first: a"),
-            ("", "majority of them would keep its services running beside the new ones"),
+            ("Excluded", f"{', '.join(others)}. Stop these nodes first: if a majority of the old"),
+            ("", "cluster keeps running, services can run in both clusters"),
+            ("", "(split-brain). Do not recover these nodes too: each would become"),
+            ("", "a separate cluster with different data."),
         ]
     rows = [
         *excluded,
         ("Afterwards", f"{plan.node} is the only voter of a new cluster. Its log begins at a"),
-        ("", "much higher entry, so that no revision is ever used twice. The old"),
-        ("", "data are kept in the directory"),
+        ("", "much higher index, so that no revision is ever reused. The old"),
+        ("", "data is saved in a subdirectory."),
     ]
     if has_keys and others:
         rows.append(
-            ("Tokens", f"are printed for {', '.join(others)}, to join it without their data")
+            ("Tokens", f"will be printed for {', '.join(others)} to join without their old data")
         )
     return rows
 
@@ -190,7 +197,9 @@ def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
     if members.keys:
         if not members.has(plan.node):
             raise DirectoryMismatch(
-                stopped.path, "this node is no member; use --to FILE, then `raftd restore --tokens`"
+                stopped.path,
+                "this node is not a member of the cluster; write a backup with --to FILE, then run"
+                " `raftd restore --tokens FILE`",
             )
         old = KeyStore(stopped.path, stopped.files)
         if stopped.files.size(old.path) is None:
@@ -229,11 +238,11 @@ def _finish(directory: Path, invited: dict[str, str]) -> None:
     click.echo(
         f"Done: {identity.name} is the only {'voter' if has_keys else 'member'} of the new cluster"
         f" {identity.cluster_id.hex()},\nwhose log begins at entry {loaded.first_index}."
-        f" The old data are in\n{old}."
+        f" The old data is saved in\n{old}."
     )
     then = "add the other members again"
     if has_keys:
-        then = "let the others join" + ("" if invited else " (`raftctl members token NAME`)")
+        then = "join the other members" + ("" if invited else " (`raftctl members token NAME`)")
     click.echo(f"Start the node, then {then}, each with an empty data directory.")
     say_tokens(invited)
 

@@ -48,8 +48,8 @@ class Irreparable(StorageError):
 
     def __init__(self, path: Path, fault: DirectoryDamaged) -> None:
         super().__init__(
-            f"{path} cannot be repaired: {fault.file}: {fault.reason}. Replace this member; if no"
-            " majority is left, see `raftd restore` and `raftd recover`."
+            f"{path} cannot be repaired: {fault.file}: {fault.reason}. Replace this member. If the"
+            " cluster has permanently lost its quorum, see `raftd restore` and `raftd recover`."
         )
 
 
@@ -127,15 +127,15 @@ class _Attempt(msgspec.Struct):
         steps: list[Cut | SetAside] = []
         for bad in found.snapshots:
             if bad.fault is not None:
-                why = "this snapshot is damaged, and the log has all its entries"
+                why = "the snapshot is corrupt, and the log contains all of its entries"
                 for suffix in ("meta", "snap"):
                     path = stopped.directory.snapshots
                     path /= snapshots.file_name(bad.index, bad.term, suffix)
                     if stopped.files.size(path) is not None:
                         steps.append(SetAside(path, why))
-        why = "the snapshot has all its entries"
+        why = "the snapshot contains all of its entries"
         steps += [SetAside(each.path, why) for each in found.segments[: self.first]]
-        why = "it comes after the damage"
+        why = "it follows the corrupt part of the log"
         steps += [SetAside(each.path, why) for each in found.segments[self.rest :]]
         if self.cut is not None:
             steps.append(self.cut)
@@ -152,7 +152,7 @@ class _Attempt(msgspec.Struct):
         lost = None
         if loses:
             steps.append(
-                SetAside(stopped.path / STATE, "it may contain entries that the log has lost")
+                SetAside(stopped.path / STATE, "it may reflect entries that are lost from the log")
             )
             lost = loaded.last_index + 1, max(last_known, loaded.last_index + 1)
         return Plan(loaded.document.identity.name, tuple(steps), lost, loaded.last_index)

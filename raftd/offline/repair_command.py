@@ -11,25 +11,30 @@ from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import Cut, Plan, carry_out, make_plan
 
 
-@click.command("repair", short_help="Repair the data directory of a stopped node.")
+@click.command("repair", short_help="Repair the corrupt data directory of a stopped node.")
 @DIRECTORY
 @click.option(
     "--yes",
     "digest",
     metavar="HASH",
-    help="Confirm the plan with this hash. Default: ask for it.",
+    help="Confirm the plan that has this hash. Default: prompt for the hash.",
 )
 def repair(directory: Path, digest: str | None) -> None:
-    """Repair the damaged data directory DIR of a stopped node by removing the damaged parts.
+    """Repair the data directory DIR of a stopped node by removing corrupt data.
 
-    If no acknowledged entry can be lost, the repair starts at once. Otherwise the command shows its
-    plan and asks you to confirm it by typing its hash. The removed parts are kept in
-    DIR/set-aside-TIME.
+    Use this command if `raftd inspect` reports corruption. If the rest of the cluster still has a
+    quorum, you can replace the member instead.
+
+    If no acknowledged entry can be lost, the repair starts immediately. Otherwise, the command
+    shows a plan and asks you to confirm it by typing the plan's hash. After such a repair, the node
+    cannot rejoin its cluster; it can only start a new one with `raftd recover`.
+
+    The removed data is saved in DIR/set-aside-TIME.
     """
     with offline.exit_statuses(), offline.open_stopped(directory) as stopped:
         plan = make_plan(stopped)
         if not plan.steps:
-            click.echo(f"{directory} has no damage: nothing to repair.")
+            click.echo(f"No corruption found in {directory}: nothing to repair.")
             return
         aside = directory / f"set-aside-{offline.stamp()}"
         _show(plan, directory, aside)
@@ -38,23 +43,24 @@ def repair(directory: Path, digest: str | None) -> None:
         carry_out(stopped, plan, aside)
         loaded = stopped.load()
         click.echo(
-            f"Done: the log ends at entry {loaded.last_index}; the removed parts are in {aside}."
+            f"Done: the log ends at entry {loaded.last_index}. The removed data is in {aside}."
         )
 
 
 def _show(plan: Plan, directory: Path, aside: Path) -> None:
-    click.echo(f"Repair of {plan.node} in {directory}; {aside.name} keeps what is removed:")
+    click.echo(f"Repair plan for {plan.node} in {directory} (removed data goes to {aside.name}):")
     for step in plan.steps:
         name = step.path.relative_to(directory)
         what = f"cut {name} at byte {step.offset}" if isinstance(step, Cut) else f"move {name}"
         click.echo(offline.clean(f"  {what}: {step.why}"))
     if plan.lost is None:
-        click.echo("This loses no acknowledged entry.")
+        click.echo("No acknowledged entries will be lost.")
         return
     first, last = plan.lost
     click.echo(
-        f"\nTHIS LOSES ENTRIES {first} TO {last}, and perhaps later ones, which this node may have"
-        "\nacknowledged. Afterwards it cannot rejoin its cluster. If a majority of the members"
-        "\nworks, do not repair it: replace the member. If this is the best copy that is left,"
-        "\nrepair it and then run `raftd recover`."
+        f"\nTHIS LOSES ENTRIES {first} TO {last}, and possibly later ones, which this node may"
+        "\nhave acknowledged. After the repair, the node cannot rejoin its cluster."
+        "\nIf the cluster still has a quorum, do not repair this node: replace the member."
+        "\nIf this is the best remaining copy of the data, repair it and then run"
+        "\n`raftd recover`."
     )

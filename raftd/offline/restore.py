@@ -30,42 +30,43 @@ from raftd.storage.disk import DirectoryMismatch, StorageError
 from raftd.storage.files import REAL_FILES
 
 
-@click.command("restore", short_help="Start a new cluster from a backup of raftd or etcd.")
+@click.command("restore", short_help="Create a new cluster from a backup or an etcd snapshot.")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False))
 @click.option(
     "--config",
     "configuration",
     metavar="CONFIG",
     type=CONFIGURATION_FILE,
-    help="The configuration of this node. Default: the same as for `raftd run`.",
+    help="The configuration file of this node. Default: the same as for `raftd run`.",
 )
 @click.option(
     "--members",
     "given",
     metavar="NAME=ADDRESS,...",
-    help="The members of the new cluster, if they differ from those in the backup. Give the same "
-    "on every host. This changes CONFIG.",
+    help="The members of the new cluster, if they differ from those in the backup. Use the same "
+    "value on every host. This option updates CONFIG.",
 )
 @click.option(
     "--first-index",
     "chosen",
     metavar="N",
     type=click.IntRange(1, founding.MAX_FIRST_INDEX),
-    help="Begin the log at entry N. Do not give this on the first host: raftd chooses N there, and "
-    "prints the command for the other hosts.",
+    help="Begin the log at index N. Omit this option on the first host: raftd chooses N there and "
+    "prints the command to run on the other hosts.",
 )
 @click.option(
     "--tokens",
     "with_tokens",
     is_flag=True,
-    help="Restore only this host, with a new key, and print a token for `raftd join` on each other "
-    "one. This needs no configuration. It is the default if CONFIG has own_keys = true.",
+    help="Restore only this host, generate a new key, and print a `raftd join` token for each "
+    "other host. No configuration file is needed. This is the default if CONFIG has own_keys = "
+    "true.",
 )
 @click.option(
     "--keep-leases",
     is_flag=True,
-    help="Keep the leases of an etcd snapshot, and their keys. With this you state that no client "
-    "has reached etcd since the snapshot began; otherwise two could hold the same lock.",
+    help="Keep the leases in an etcd snapshot, and their keys. Use this only if no client has "
+    "reached etcd since the snapshot was started; otherwise, two clients could hold the same lock.",
 )
 def restore(
     file: Path,
@@ -75,21 +76,25 @@ def restore(
     with_tokens: bool,
     keep_leases: bool,
 ) -> None:
-    """Make the data directory of this node from the backup FILE, for a new cluster.
+    """Create a new cluster from the backup FILE.
 
-    Run this on one host first. It prints a token for each other host, or with a CA or without TLS
-    the command to run there. The nodes must be stopped and have no data. They form a new cluster
-    with a new id and the data of the backup.
+    Use this command for disaster recovery or to migrate from etcd. It creates this node's data
+    directory. The node must be stopped and must not have any data. The new cluster has a new
+    cluster ID and the data of the backup.
 
-    Stop all nodes of the old cluster first. As long as a majority of them runs, they keep their
-    services and addresses running, even if they have no leader and accept no writes.
+    Stop all nodes of the old cluster first. As long as a majority of them is running, they keep
+    their services and floating addresses up, even if they have no leader and accept no writes.
 
-    The log of the new cluster begins at a much higher entry than the old one ended, so that no
-    revision is ever used twice. All hosts must begin at the same entry. Nodes that do not refuse
-    each other.
+    Run the command on one host first. If the members have their own keys, it prints a join token
+    for each other host. If the cluster uses a CA or no TLS, it prints the command to run on the
+    other hosts.
 
-    FILE may also come from `etcdctl snapshot save`. Keys keep their revisions and versions, but not
-    their history. The members are those of CONFIG or --members.
+    The new log begins at a much higher index than the end of the old log, so that no revision is
+    ever reused. All hosts must use the same first index. Nodes with different first indexes reject
+    each other's connections.
+
+    FILE can also be a snapshot from `etcdctl snapshot save`. Keys keep their revisions and
+    versions, but not their history. The members are taken from CONFIG or --members.
     """
     new_file.remove_trial(configuration)
     if with_tokens and configuration is None and not new_file.is_configured():
@@ -119,7 +124,8 @@ def restore(
         click.echo("\nStart the node.")
     elif chosen is not None:
         click.echo(
-            "\nThe cluster id must be the same on all hosts. Restore all, then start the nodes."
+            "\nCheck that the cluster ID is the same on all hosts. Restore all hosts, then start"
+            "\nthe nodes."
         )
     else:
         _tell_next(file, given, first_index, others, target, keep_leases)
@@ -153,7 +159,10 @@ def _restore_with_tokens(
         seed(REAL_FILES, target, identity, begin, write)
     source.report(target)
     offline.rows([("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))])
-    click.echo("\nStart the node. Do not restore the other hosts: move their old data away.")
+    click.echo(
+        "\nStart the node. Do not restore the backup on the other hosts. Move their old"
+        "\ndata directories away instead."
+    )
     say_tokens(invited)
 
 
@@ -166,8 +175,8 @@ def _demand_no_data(target: Path) -> None:
     if not is_free:
         raise DirectoryMismatch(
             target,
-            "a node has its data there; stop the node and move the directory away, or choose"
-            " another data_dir",
+            "the directory already contains a node's data; stop the node and move the directory"
+            " away, or choose another data_dir",
         )
 
 
@@ -190,8 +199,8 @@ def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Co
     is_alone = config.members.keys() == about.members.keys() == {config.name}
     if new_file.is_trial(config.source) and (given or not is_alone):
         say.fail(
-            f"{config.source} is only for a trial node; run `raftd init` first, which writes the"
-            " configuration of this host, or add --tokens",
+            f"{config.source} configures only a trial node; run `raftd init` first to write this"
+            " host's configuration, or add --tokens",
             ExitStatus.USAGE,
         )
     if given is None:
@@ -207,10 +216,14 @@ def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Co
 
 def _refuse(config: Config, about: Backup) -> None:
     offline.rows([("Backup", _list(about.members)), ("Configuration", _list(config.members))])
-    why = "joins a running cluster" if config.join else "has other members than the backup"
+    why = (
+        "is set up to join an existing cluster"
+        if config.join
+        else "lists different members than the backup"
+    )
     say.fail(
-        f"{config.source} {why}; choose the members with --members NAME=ADDRESS,..., the same on"
-        " every host",
+        f"{config.source} {why}; specify the members with --members NAME=ADDRESS,..., using the"
+        " same value on every host",
         ExitStatus.USAGE,
     )
 
@@ -233,9 +246,10 @@ def _tell_next(
     command += ["--keep-leases"] if keep_leases else []
     command += ["--first-index", str(first_index)]
     click.echo(
-        f"\nNow copy the same backup to {', '.join(others)}, and run exactly this there:\n\n"
+        f"\nNext, copy the same backup to {', '.join(others)}, and run this exact command"
+        " there:\n\n"
         f"    {shlex.join(command)}\n\n"
-        "It must print the same cluster id. Then start all nodes.\n\n"
-        "If you have restored another host before this one, use the command that was\n"
-        f"printed there: delete {target}, and run that command here."
+        "Check that it prints the same cluster ID. Then start all nodes.\n\n"
+        "If you already restored another host before this one, use the command that was\n"
+        f"printed there instead: delete {target}, and run that command here."
     )

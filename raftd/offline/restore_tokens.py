@@ -31,8 +31,8 @@ def prepare(
     if name not in members:
         listed = ",".join(f"{name}={url}" for name, url in members.items())
         say.fail(
-            f"{name or 'this host'} is not one of the members ({listed}); choose them with"
-            " --members NAME=ADDRESS,...",
+            f"{name or 'this host'} is not one of the members ({listed}); specify the members of"
+            " the new cluster with --members NAME=ADDRESS,...",
             ExitStatus.USAGE,
         )
     return LocalNode(name, members[name], file), members

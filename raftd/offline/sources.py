@@ -43,14 +43,14 @@ def open_source(
         source = BackupSource(file)
         if keep_leases:
             say.fail(
-                f"{file.name} is a backup of raftd, and --keep-leases is only for snapshots of"
-                " etcd; leave it out",
+                f"{file.name} is a raftd backup, but --keep-leases applies only to etcd snapshots;"
+                " omit the option",
                 ExitStatus.USAGE,
             )
         return source
     if given is None and (config is None or config.own_keys or config.join):
         say.fail(
-            f"{file.name} is a snapshot of etcd, so name the members of the new cluster with"
+            f"{file.name} is an etcd snapshot; specify the members of the new cluster with"
             " --members NAME=ADDRESS,...",
             ExitStatus.USAGE,
         )
@@ -90,14 +90,17 @@ class BackupSource:
         try:
             index = copies.verify(path, KeyValueTables(), Path(source.name))
         except Damaged as error:
-            raise NoBackup(f"{source.name}: its state cannot be used: {error}") from error
+            raise NoBackup(f"{source.name}: the data in the backup is unusable: {error}") from error
         if index != about.last_included_index:
             raise NoBackup(
-                f"{source.name}: it has the state up to entry {index},"
-                f" not {about.last_included_index}"
+                f"{source.name}: the backup contains the state up to entry {index}, but its"
+                f" metadata says {about.last_included_index}"
             )
         copies.convert(path, KeyValueTables())
 
     def report(self, target: Path) -> None:
         click.echo(f"Restored all entries up to {self.about.last_included_index} to {target}.")
-        click.echo("Stop all nodes of the old cluster first, or a service could run in both.")
+        click.echo(
+            "Stop all nodes of the old cluster before you start the new one. Otherwise, a"
+            "\nservice could run in both clusters (split-brain)."
+        )

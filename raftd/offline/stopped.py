@@ -60,8 +60,8 @@ class Stopped:
             if document is None:
                 raise DirectoryMismatch(
                     self.path,
-                    "raftd was interrupted while it made this directory, so there is no data; start"
-                    " the node, or run `raftd restore` again",
+                    "raftd was interrupted while creating this directory, so it contains no data;"
+                    " start the node, or run `raftd restore` again",
                 )
             last_applied = None if any_end else lambda: self._last_applied(self.path)
             _demand_known_format(self.path / "state" / "kv.db")
@@ -148,7 +148,9 @@ def seed(
     with closing(directory):
         with storage_errors("write", path, full_passes=True):
             if not replace and directory.load(None) is not None:
-                raise DirectoryMismatch(path, "a node has its data there; nothing was changed")
+                raise DirectoryMismatch(
+                    path, "the directory already contains a node's data; nothing was changed"
+                )
             directory.create(NodeDocument(identity, begin.configuration))
             snapshots = Snapshots(files, directory.snapshots)
         temporary = snapshots.new_path()

@@ -130,7 +130,7 @@ def entries_in(files: Files, segment: SegmentFound) -> Iterator[Entry]:
 
 def _snapshots(files: Files, directory: Path, faults: list[Fault]) -> tuple[SnapshotFound, ...]:
     if files.size(directory) is None:
-        faults.append(DirectoryDamaged(directory, "the directory of the snapshots is missing"))
+        faults.append(DirectoryDamaged(directory, "the snapshot directory is missing"))
         return ()
     found = []
     for index, term in snapshots.names_in(files, directory):
@@ -163,7 +163,9 @@ def _segment(files: Files, path: Path) -> SegmentFound:
         if header.name != path.name:
             fault = DirectoryDamaged(path, f"its header belongs to a file called {header.name}")
         elif size > header.size:
-            fault = DirectoryDamaged(path, f"{size} bytes are more than its {header.size}")
+            fault = DirectoryDamaged(
+                path, f"the file has {size} bytes, but its header says {header.size}"
+            )
     except HeaderError as error:
         fault = (
             DirectoryMismatch(path, str(error))

@@ -150,7 +150,7 @@ def node_in(files: Files, path: Path) -> NodeDocument | None:
         there = [entry for entry in _CONTENT if files.size(path / entry) is not None]
         if there:
             raise DirectoryDamaged(
-                file, f"it is missing, but {there[0]} exists, which may belong to any node"
+                file, f"the file is missing, but {there[0]} exists and could belong to any node"
             )
         return None
     return found if found.identity.incarnation else None
@@ -175,7 +175,7 @@ class Directory:
         if make:
             self._make_directory(path)
         elif not self._is_there():
-            raise DirectoryMismatch(path, "this is not a data directory of raftd: it is empty")
+            raise DirectoryMismatch(path, "not a raftd data directory: it contains no node data")
         self._lock = self._take_lock()
 
     def seen_through(self, files: Files) -> Directory:
@@ -221,7 +221,7 @@ class Directory:
     def load_peers(self) -> dict[str, PeerIdentity]:
         found = document.read(self._files, self._peers, "peers", PeersDocument)
         if found is None:
-            raise DirectoryDamaged(self._peers, "it is missing")
+            raise DirectoryDamaged(self._peers, "the file is missing")
         return found.peers
 
     def store_peers(self, peers: dict[str, PeerIdentity]) -> None:

@@ -256,8 +256,8 @@ class Disk:
         return self._wal.segments()
 
     def prepare_spare(self) -> None:
-        """Make the log's next segment in advance. Raises DiskFull, StorageFailed."""
-        with self._changing("make a segment in", self._directory.wal):
+        """Preallocate the log's next segment. Raises DiskFull, StorageFailed."""
+        with self._changing("create a log segment in", self._directory.wal):
             self._wal.prepare_spare()
 
     def snapshot_path(self) -> Path:

@@ -58,12 +58,12 @@ def read(files: Files, path: Path, kind: str, shape: type[T]) -> T | None:
     if size is None:
         return None
     if size > MAX_BYTES:
-        raise DirectoryDamaged(path, f"it has {size} bytes, which is too much for this file")
+        raise DirectoryDamaged(path, f"the file is too large ({size} bytes)")
     body = _body(path, kind, files.read_file(path, size))
     try:
         return msgspec.json.decode(body, type=shape)
     except msgspec.DecodeError as error:
-        raise DirectoryDamaged(path, f"its content is not valid ({error})") from error
+        raise DirectoryDamaged(path, f"the file's content is not valid ({error})") from error
 
 
 def encode(kind: str, body: bytes, version: int = 1) -> bytes:
@@ -81,10 +81,12 @@ def _body(path: Path, kind: str, data: bytes) -> bytes:
     if len(words) == 4 and words[2].isdigit() and len(words[2]) < 10:
         version = int(words[2])
     if not version or encode(kind, body[:-1], version) != data:
-        raise DirectoryDamaged(path, "its checksum is wrong")
+        raise DirectoryDamaged(path, "the file is corrupt (checksum mismatch)")
     if version > VERSION:
         raise DirectoryMismatch(
-            path, f"format version {version} is newer than this raftd knows ({VERSION}); update it"
+            path,
+            f"format version {version} is newer than this raftd supports ({VERSION}); upgrade"
+            " raftd",
         )
     return body
 

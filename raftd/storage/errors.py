@@ -11,16 +11,16 @@ from pathlib import Path
 from raftd.exit_status import ExitStatus
 
 WAY_OUT = (
-    "Nothing was changed. If a majority of the members works, replace this one; else see `raftd"
-    " repair`."
+    "Nothing was changed. If the rest of the cluster has a quorum, replace this member; otherwise,"
+    " see `raftd repair`."
 )
 _FULL = (codes.ENOSPC, codes.EDQUOT)
 _HINTS = {
-    codes.EACCES: "; the data directory and all files in it must belong to the user of the node:"
-    " chown -R USER: DIRECTORY",
-    codes.ELOOP: "; links are not followed here: replace the link by the file",
-    codes.EROFS: "; if only the service cannot write there, allow it with ReadWritePaths= (see"
-    " data_dir in raftd.toml(5))",
+    codes.EACCES: "; the data directory and all files in it must be owned by the user that runs the"
+    " node: chown -R USER: DIRECTORY",
+    codes.ELOOP: "; symbolic links are not followed here: replace the link with the file itself",
+    codes.EROFS: "; if the path is read-only only for the service, allow writes with"
+    " ReadWritePaths= (see data_dir in raftd.toml(5))",
 }
 
 
@@ -32,9 +32,10 @@ class DirectoryLocked(StorageError):
     """Another process has locked the data directory. `pid` is None if it is not recorded yet."""
 
     def __init__(self, directory: Path, pid: int | None) -> None:
-        holder = "another raftd" if pid is None else f"another raftd, process {pid},"
+        holder = "another raftd process" if pid is None else f"another raftd process (PID {pid})"
         super().__init__(
-            f"{directory}: {holder} uses this data directory; stop it, or choose another data_dir."
+            f"{directory}: {holder} is using this data directory; stop it, or choose another"
+            " data_dir."
         )
         self.directory = directory
         self.pid = pid
@@ -59,8 +60,8 @@ class DirectoryDamaged(StorageError):
         place = f"{file}" if offset is None else f"{file}, byte {offset}"
         doubt = ""
         if first_index is not None:
-            end = "on" if last_index is None else f"to {last_index}"
-            doubt = f" Entries from {first_index} {end} are in doubt."
+            end = "onward" if last_index is None else f"to {last_index}"
+            doubt = f" Entries from {first_index} {end} may be corrupt or missing."
         super().__init__(f"{place}: {reason}.{doubt} {WAY_OUT}")
         self.file = file
         self.reason = reason
@@ -96,7 +97,7 @@ class DiskFull(StorageError):
 
     def __init__(self, what: str, path: Path, errno: int) -> None:
         super().__init__(
-            f"cannot {what} {path}: {os.strerror(errno)}; nothing is lost: free some space."
+            f"cannot {what} {path}: {os.strerror(errno)}; no data was lost: free some space."
         )
         self.what = what
         self.path = path

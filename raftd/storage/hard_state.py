@@ -60,7 +60,7 @@ class HardStateFile:
         self._files = files
         self._path = path
         if files.size(path) is None:
-            raise DirectoryDamaged(path, "term and vote are missing")
+            raise DirectoryDamaged(path, "the file with the term and vote is missing")
         self._handle = files.open(path)
         try:
             with naming(path):
@@ -71,7 +71,7 @@ class HardStateFile:
         valid = [slot for slot in slots if slot is not None]
         if not valid:
             files.close(self._handle)
-            raise DirectoryDamaged(path, "neither slot of term and vote is valid")
+            raise DirectoryDamaged(path, "both copies of the term and vote are corrupt")
         self._sequence, self.value = max(valid, key=lambda slot: slot[0])
         self.had_invalid_slot = len(valid) < 2
 
@@ -149,7 +149,8 @@ class HardStateFile:
             return None
         if version > VERSION:
             raise DirectoryMismatch(
-                self._path, f"format version {version} is newer than this raftd knows ({VERSION})"
+                self._path,
+                f"format version {version} is newer than this raftd supports ({VERSION})",
             )
         if length == _NO_VOTE:
             return sequence, HardState(term, None)

@@ -110,12 +110,13 @@ def open_directory(
         directory.create(new)
         HardStateFile.create(files, directory.hard_state)
         Wal.create(files, directory.wal, new.identity.cluster_id, segment_bytes)
-        notes.append(f"made a new data directory {directory.path} for {new.identity.name}")
+        notes.append(f"created a new data directory {directory.path} for {new.identity.name}")
     if document.lost is not None:
         raise DirectoryMismatch(
             directory.path,
             f"a repair removed entries {document.lost[0]} to {document.lost[1]}, so this node"
-            " cannot rejoin; replace the member or, if no majority is left, use `raftd recover`",
+            " cannot rejoin its cluster; replace the member, or run `raftd recover` if the cluster"
+            " has permanently lost its quorum",
         )
     found = look(files, directory, document, last_applied)
     return begin(files, found, notes, segment_bytes, tail_bytes)
@@ -154,9 +155,7 @@ def begin(
         hard_state = HardStateFile(files, directory.hard_state)
         opened.callback(hard_state.close)
         if hard_state.had_invalid_slot:
-            notes.append(
-                f"one of the two copies in {directory.hard_state} was damaged; it was replaced"
-            )
+            notes.append(f"repaired {directory.hard_state}: one of its two copies was corrupt")
         hard_state.settle()
         recovery.repair(files)
         wal = Wal(files, recovery, segment_bytes)
@@ -193,14 +192,14 @@ def _check_hard_state(found: Found) -> None:
     if last_term > state.current_term:
         raise DirectoryDamaged(
             found.directory.hard_state,
-            f"it has term {state.current_term}, but the log has entries of term {last_term}",
+            f"the file has term {state.current_term}, but the log has entries of term {last_term}",
         )
     closed = found.document.closed
     if closed is not None and closed.hard_state != state:
         raise DirectoryDamaged(
             found.directory.hard_state,
-            f"it was closed in term {closed.hard_state.current_term}, but now has term"
-            f" {state.current_term} or another vote",
+            f"the term or vote has changed since the node stopped in term"
+            f" {closed.hard_state.current_term}; the file now has term {state.current_term}",
         )
 
 
@@ -212,7 +211,8 @@ def _check_closed_end(found: Found) -> None:
         last = recovery.segments[-1]
         raise DirectoryDamaged(
             last.path,
-            f"the log was closed at index {closed.last_index}, but now ends at {last_index}",
+            f"the log ended at index {closed.last_index} when the node stopped, but now ends at"
+            f" {last_index}",
             offset=last.used,
             first_index=min(closed.last_index, last_index) + 1,
         )

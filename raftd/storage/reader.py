@@ -78,7 +78,7 @@ class SegmentReader:
         except record.RecordError as error:
             raise self._damage(offset, index, error.reason) from error
         if entry.index != index:
-            raise self._damage(offset, index, f"found entry {entry.index} there")
+            raise self._damage(offset, index, f"expected entry {index}, found entry {entry.index}")
         return entry
 
     def _damage(self, offset: int, index: int, reason: str) -> DirectoryDamaged:

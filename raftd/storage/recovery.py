@@ -107,13 +107,13 @@ def _headers(
     """Return every segment's header, in order. For the newest segment it is None if invalid."""
     found = sorted((parsed, name) for name in names if (parsed := parse_name(name)) is not None)
     if not found:
-        raise DirectoryDamaged(directory, "the log has no segment")
+        raise DirectoryDamaged(directory, "the log has no segment files")
     headers: list[tuple[Path, Header | None]] = []
     previous: tuple[int, int] | None = None
     for (sequence, first), name in found:
         path = directory / name
         if previous is not None and sequence != previous[0] + 1:
-            reason = f"segment {previous[0] + 1} of the log is missing, or a segment exists twice"
+            reason = f"segment {previous[0] + 1} of the log is missing, or a segment is duplicated"
             last = first - 1 if first > previous[1] else None
             raise DirectoryDamaged(path, reason, first_index=previous[1], last_index=last)
         previous = sequence, first
@@ -152,13 +152,13 @@ def _replay_all(
         if scans and scans[-1].seal is None:
             if number + 1 < len(headers) or not _is_empty(files, path):
                 raise scans[-1].damage(
-                    scans[-1].end, "the log continues in the next segment, but there is no seal"
+                    scans[-1].end, "the log continues in the next segment, but this one has no seal"
                 )
             break
         scan = _scan(files, path, header)
         try:
             if scans and scans[-1].seal != header.first_index:
-                reason = f"the previous segment says that this begins at index {scans[-1].seal}"
+                reason = f"the previous segment expects this one to begin at index {scans[-1].seal}"
                 raise scan.damage(0, reason, header.first_index)
             with naming(path):
                 recovery.log.replay(scan)
@@ -186,7 +186,7 @@ def _check_end(files: Files, scan: Scan, later: list[Path]) -> None:
 
 def _check_seal(scan: Scan, next_index: int) -> None:
     if scan.seal is not None and scan.seal != next_index:
-        reason = f"the seal says {scan.seal}, but the log continues at {next_index}"
+        reason = f"the seal has index {scan.seal}, but the log continues at {next_index}"
         raise scan.damage(scan.end, reason, next_index)
 
 
@@ -214,7 +214,7 @@ def _end_of_log(recovery: Recovery, scans: list[Scan]) -> None:
     if last.missing:
         end = last.header.size
         recovery.notes.append(
-            f"{last.path} was {last.missing} bytes too short, which no crash explains; entries"
+            f"{last.path} was {last.missing} bytes too short, which a crash cannot cause; entries"
             f" after {recovery.log.index.last_index} may be lost, so check the disk"
         )
     data = last.last_bytes.ljust(end - last.last, b"\0")
@@ -234,8 +234,8 @@ def _agree_with_snapshot(recovery: Recovery, snapshot: SnapshotMetadata) -> None
     if index.last_index < end or index.term(end) not in {None, snapshot.last_included_term}:
         recovery.restart_at = end + 1
         recovery.notes.append(
-            f"the log ended at index {index.last_index}, without the last entry of the snapshot; it"
-            f" continues after the snapshot, at index {end + 1}"
+            f"the log ended at index {index.last_index} and did not contain the snapshot's last"
+            f" entry; it now continues after the snapshot, at index {end + 1}"
         )
         return
     following = index.runs_from(end + 1)

@@ -53,7 +53,8 @@ class Replay:
                     reason = "a record's checksum is wrong"
                     raise scan.damage(start + at, reason, expected)
                 if number != expected:
-                    raise scan.damage(start + at, f"found entry {number} there", expected)
+                    reason = f"expected entry {expected}, found entry {number}"
+                    raise scan.damage(start + at, reason, expected)
                 if term != term_now or kind != _COMMAND:
                     self._replay_special(
                         scan, start + at, bytes(records[payload:stop]), number, term, kind
@@ -63,7 +64,7 @@ class Replay:
                 expected += 1
                 at, payload = stop, stop + HEADER_SIZE
             if at != end or expected != first + count:
-                raise scan.damage(start + at, "a frame has other entries than its header", first)
+                raise scan.damage(start + at, "a frame's entries do not match its header", first)
 
     def _supersede(self, scan: Scan, position: int, first: int) -> None:
         """Remove the entries that a frame replaces. A frame may not leave a gap."""

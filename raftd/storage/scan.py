@@ -87,7 +87,7 @@ class Scan:
                 return
             stop = position + frame_size(length)
             if stop > header.limit or length < count * HEADER_SIZE:
-                raise self.damage(position, f"a frame cannot have {length} bytes", first)
+                raise self.damage(position, f"invalid frame length of {length} bytes", first)
             if stop > total:
                 self.torn = Torn(position, total)
                 return
@@ -131,7 +131,7 @@ class Scan:
         rest = self._files.read_all(self._handle, size - len(have), position + len(have))
         self._window, self._base = have + rest, position
         if len(self._window) < size:
-            raise OSError(EIO, "the file has become shorter while it was read", str(self.path))
+            raise OSError(EIO, "the file was truncated while it was being read", str(self.path))
         return memoryview(self._window), position, position + size
 
     def _keep_last(self) -> None:
@@ -171,7 +171,9 @@ class Scan:
         if any(self._read(start, sector_end - start)):
             raise self.damage(position, "a frame's header is zeros, but its sector is not")
         if (later := self._frame_after(sector_end)) is not None:
-            raise self.damage(position, f"there is no frame here, but there is one at byte {later}")
+            raise self.damage(
+                position, f"a frame is missing here, but there is one at byte {later}"
+            )
         self.torn = Torn(position, end)
 
     def _broken_frame(self, position: int, stop: int, zeros: int, indexes: tuple[int, int]) -> None:

@@ -145,12 +145,14 @@ def decode_header(sector: bytes) -> Header:
         raise HeaderError("the checksum of the segment's header is wrong")
     magic, version, flags, cluster, sequence, first, size, salt = _HEADER.unpack_from(sector)
     if magic != MAGIC:
-        raise HeaderError("it is not a segment")
+        raise HeaderError("the file is not a log segment")
     if version != VERSION:
-        reason = f"format version {version} is newer than this raftd knows ({VERSION}); update it"
+        reason = (
+            f"format version {version} is newer than this raftd supports ({VERSION}); upgrade raftd"
+        )
         raise HeaderError(reason, newer=True)
     if not MIN_SEGMENT <= size <= MAX_SEGMENT:
-        raise HeaderError(f"its header says that it has {size} bytes, which is impossible")
+        raise HeaderError(f"the segment's header has an invalid size of {size} bytes")
     return Header(cluster, sequence, first, size, salt, bool(flags & _RESTART))
 
 

@@ -63,7 +63,7 @@ class Snapshots:
         self._counter = 0
         self.newest: SnapshotMetadata | None = None
         if files.size(directory) is None:
-            raise DirectoryDamaged(directory, "the directory of the snapshots is missing")
+            raise DirectoryDamaged(directory, "the snapshot directory is missing")
         if found := names_in(files, directory):
             self.newest = verified(files, directory, *found[-1])
 
@@ -219,13 +219,13 @@ def verified(files: Files, directory: Path, index: int, term: int) -> SnapshotMe
         index,
         term,
     ):
-        raise DirectoryDamaged(path, "it describes another snapshot", last_index=index)
+        raise DirectoryDamaged(path, "the file describes another snapshot", last_index=index)
     file = directory / file_name(index, term, "snap")
     size = files.size(file)
     if size != metadata.size:
-        reason = f"the snapshot has {size} bytes, not {metadata.size}"
+        reason = f"the snapshot has {size} bytes instead of {metadata.size}"
         if size is None:
-            reason = "the snapshot's bytes are missing"
+            reason = "the snapshot file is missing"
         raise DirectoryDamaged(file, reason, first_index=1, last_index=index)
     handle = files.open(file)
     try:
@@ -233,7 +233,7 @@ def verified(files: Files, directory: Path, index: int, term: int) -> SnapshotMe
     finally:
         files.close(handle)
     if checksum != metadata.checksum:
-        reason = "the snapshot's SHA-256 has changed"
+        reason = "the snapshot is corrupt (SHA-256 checksum mismatch)"
         raise DirectoryDamaged(file, reason, first_index=1, last_index=index)
     return metadata
 

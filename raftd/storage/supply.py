@@ -103,5 +103,5 @@ class SegmentSupply:
             if not is_full(error):
                 raise
             remove_if_there(self._files, path)
-            what = "make the next segment of the log,"
+            what = "create the next log segment"
             raise DiskFull(what, path, error.errno or 0) from error

@@ -117,4 +117,4 @@ def test_a_bumped_revision_counts_in_both_directions(tmp_path):
     with real_etcd(tmp_path / "etcd") as url:
         moving.etcdctl(url, "snapshot", "save", tmp_path / "etcd.db")
     with Cluster(1) as cluster:
-        assert "1 key of etcd's revision 5100" in moving.restore(cluster, tmp_path / "etcd.db")
+        assert "1 key from etcd revision 5100" in moving.restore(cluster, tmp_path / "etcd.db")

@@ -96,7 +96,7 @@ def test_a_running_etcdctl_moves_and_the_answers_are_etcds(tmp_path):
             node.settings["etcd"]["plaintext_needs_login"] = True
         printed = moving.restore(cluster, tmp_path / "etcd.db", "--keep-leases")
         assert "  app   write /service/ (password)\n" in printed
-        assert "not kept: app may read the key /single" in printed
+        assert "not imported: permission for app to read the key /single" in printed
         cluster.start()
         assert "keepalived" in keeper.stdout.readline()
         assert answers(other) == expected

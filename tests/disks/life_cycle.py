@@ -28,7 +28,7 @@ def guards(lab, a, b):
     assert "is mounted" in a.sh(f"{add} /dev/vda /srv/new", 6)
     assert "another DRBD resource" in a.sh(f"{add} {MAIN} /srv/new", 6)
     assert "needed by the system" in a.sh(f"{add} {SPARE} /var/lib", 6)
-    assert "is working on" in b.sh(ADD.replace(MAIN, SPARE), 6)
+    assert "is attached to" in b.sh(ADD.replace(MAIN, SPARE), 6)
     assert "still has a copy" in a.sh(f"{ADD} --peer node3", 6)
     assert "new" not in lab.ctl("disks")
     for each in (a, b):

@@ -33,7 +33,7 @@ def test_a_running_node(directory: Path, command: str) -> None:
     result = raftd(command, directory)
     disk.close()
     assert result.exit_code == 75
-    assert f"process {os.getpid()}" in result.stderr
+    assert f"PID {os.getpid()}" in result.stderr
 
 
 @pytest.mark.parametrize("command", COMMANDS)
@@ -45,7 +45,7 @@ def test_no_data_directory(tmp_path: Path, command: str) -> None:
     result = raftd(command, tmp_path)
     assert (result.exit_code, result.stderr) == (
         65,
-        f"error: {tmp_path}: this is not a data directory of raftd.\n",
+        f"error: {tmp_path}: not a raftd data directory.\n",
     )
     assert [path.name for path in tmp_path.iterdir()] == ["passwd"], "no file was made"
 

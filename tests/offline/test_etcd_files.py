@@ -67,7 +67,9 @@ def test_a_branch_that_leads_to_itself_is_refused():
     data = store([put(revision, b"k" * 100) for revision in range(2, 12)])
     page = next(page for page in range(len(data) // PAGE) if data[page * PAGE + 8] == 1)
     struct.pack_into("<Q", data, page * PAGE + 24, page)
-    with pytest.raises(bbolt.Malformed, match=f"page {page} is out of place"):
+    with pytest.raises(
+        bbolt.Malformed, match=f"page {page} has the wrong ID or is referenced twice"
+    ):
         list(bbolt.Reader(io.BytesIO(data), len(data)).pairs(b"key"))
 
 
@@ -106,5 +108,5 @@ def test_damage_under_a_right_checksum_gives_a_valid_state_or_a_refusal(tmp_path
 def test_a_page_that_claims_terabytes_is_not_read():
     data = store([])
     struct.pack_into("<I", data, len(data) - PAGE + 12, 2**32 - 1)
-    with pytest.raises(bbolt.Malformed, match="it ends before"):
+    with pytest.raises(bbolt.Malformed, match="the database ends before"):
         bbolt.Reader(io.BufferedReader(io.BytesIO(data)), len(data))

@@ -70,6 +70,6 @@ def test_users_that_do_not_fit_are_named(capsys):
     for needs_login in (False, True):
         found.report(Etcd(urls("http://a:1"), plaintext_needs_login=needs_login))
         said = capsys.readouterr().err
-        assert said.count("not kept: the user") == 2
-        assert ("at http://a:1 everybody would have all rights" in said) != needs_login
+        assert said.count("not imported: the user") == 2
+        assert ("at http://a:1 anyone would have full access" in said) != needs_login
     assert not users_of(users, [], enabled=b"\0").clients

@@ -25,7 +25,7 @@ def test_a_damaged_directory(damaged: Path) -> None:
     result = raftd("inspect", damaged)
     assert result.exit_code == 65
     assert "checksum" in result.stderr
-    assert "in doubt" in result.stderr
+    assert "may be corrupt or missing" in result.stderr
     assert raftd("inspect", damaged, "--entries", "1-3").stdout.count("put") == 3
 
 
@@ -47,10 +47,10 @@ def test_entries(directory: Path) -> None:
 @pytest.mark.parametrize(
     ("wanted", "message"),
     [
-        ("x", "'x' is not a range"),
+        ("x", "'x' is not an index or a range"),
         ("3-1", "'3-1' ends before it begins."),
-        ("61", "error: no entry 61: the log has entries 1 to 60\n"),
-        ("70-80", "error: no entries 70 to 80: the log has entries 1 to 60\n"),
+        ("61", "error: cannot find entry 61: the log has entries 1 to 60\n"),
+        ("70-80", "error: cannot find entries 70 to 80: the log has entries 1 to 60\n"),
     ],
 )
 def test_entries_that_do_not_exist(directory: Path, wanted: str, message: str) -> None:

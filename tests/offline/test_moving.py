@@ -43,7 +43,7 @@ def rows(tmp_path, query, name="n1"):
 
 def test_keys_keep_their_revisions_and_leases(tmp_path):
     done = restore(tmp_path, WHOLE, "--keep-leases")
-    assert "Restored 3 keys and 2 leases of etcd's revision 6" in done.stdout
+    assert "Restored 3 keys and 2 leases from etcd revision 6" in done.stdout
     assert rows(tmp_path, KEYS) == [
         (b"a", b"new", 2, 4, 2, 0),
         (b"leader", b"", 4, 4, 1, 7),
@@ -54,7 +54,7 @@ def test_keys_keep_their_revisions_and_leases(tmp_path):
 
 
 def test_leases_end_unless_they_are_kept(tmp_path):
-    assert "Left out 2 leases with 1 key." in restore(tmp_path, WHOLE).stdout
+    assert "Skipped 2 leases with 1 key." in restore(tmp_path, WHOLE).stdout
     assert [row[0] for row in rows(tmp_path, KEYS)] == [b"a", b"orphan"]
     assert rows(tmp_path, "SELECT id FROM leases") == [(FOUNDING,)]
 
@@ -78,13 +78,13 @@ def test_the_log_begins_after_a_compaction_that_left_no_change(tmp_path):
 
 MISFITS = {
     "raftd/3, raftd/4 and 2 more": lambda: store(put(2, b"raftd/%d" % n, n) for n in range(7)),
-    "over 4096 bytes (kkk": lambda: store([put(2, b"k" * 4097)]),
+    "longer than 4096 bytes (kkk": lambda: store([put(2, b"k" * 4097)]),
     "MiB (big)": lambda: store([put(2, b"big", value=bytes(MAX_VALUE_BYTES + 1))]),
     "negative ID (-1f)": lambda: store([], [(-31, 10)]),
     "10000 keys (a)": lambda: store(
         (put(2, b"%d" % n, n, lease=10) for n in range(10_001)), [(10, 10)]
     ),
-    "revision 2 has put": lambda: store(put(2, b"k", n) for n in range(2**16)),
+    "keys written in revision 2": lambda: store(put(2, b"k", n) for n in range(2**16)),
     "too high": lambda: store([put(2**46, b"k")]),
 }
 
@@ -108,7 +108,7 @@ def test_an_incomplete_or_changed_file_is_refused(tmp_path, data):
 
 def test_a_backup_of_raftd_keeps_no_leases(tmp_path):
     done = restore(tmp_path, save(tmp_path, MEMBERS).read_bytes(), "--keep-leases")
-    assert (done.exit_code, "only for snapshots of etcd" in done.stderr) == (64, True)
+    assert (done.exit_code, "only to etcd snapshots" in done.stderr) == (64, True)
 
 
 def test_export_makes_a_private_file_and_replaces_none(tmp_path):

@@ -107,14 +107,14 @@ def test_backups_can_be_where_only_root_has_access(
     config = configuration(tmp_path, "n1", data=new)
     raftd("restore", tmp_path / "backup", "--config", config)
     assert owners(new) == {SERVICE}
-    assert "No damage found" in raftd("inspect", new)
+    assert "No corruption found" in raftd("inspect", new)
 
 
 def test_a_directory_that_its_owner_cannot_enter(directory: Path, tmp_path: Path) -> None:
     directory.rename(tmp_path / "copy")
     assert raftd("inspect", tmp_path / "copy", status=64) == (
-        f"error: {tmp_path}/copy: user nobody controls it, so root opens it with the"
-        " rights of nobody, which are not enough; move it, for example to /var/tmp\n"
+        f"error: {tmp_path}/copy: permission denied: user nobody owns this directory or a parent,"
+        " so raftd opens it as nobody instead of root; move it elsewhere, for example to /var/tmp\n"
     )
 
 
@@ -122,4 +122,4 @@ def test_a_directory_of_root_in_the_home_of_a_user(place: Path) -> None:
     """That user could replace the directory by a link."""
     fill(place / "home" / "n1")
     os.chown(place / "home", SERVICE, SERVICE)
-    assert "user nobody controls it" in raftd("inspect", place / "home" / "n1", status=64)
+    assert "user nobody owns" in raftd("inspect", place / "home" / "n1", status=64)

@@ -191,7 +191,7 @@ def test_a_backup_does_not_replace_a_file(directory: Path, tmp_path: Path) -> No
     (tmp_path / "backup").touch()
     result = raftd("recover", directory, "--to", tmp_path / "backup")
     assert result.exit_code == 64
-    assert "this file exists" in result.stderr
+    assert "the file already exists" in result.stderr
 
 
 def test_a_backup_that_fails_leaves_no_file(damaged: Path, tmp_path: Path) -> None:

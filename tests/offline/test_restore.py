@@ -210,7 +210,7 @@ def test_a_backup_that_does_not_exist(tmp_path: Path) -> None:
     assert restore(config / "nope", "--config", config).exit_code == 64
     result = restore(config, "--config", config)
     assert result.exit_code == 65
-    assert "this is not a complete backup of `raftctl snapshot save`" in result.stderr
+    assert "not a complete backup from `raftctl snapshot save`" in result.stderr
     assert not (tmp_path / "new").exists()
 
 
@@ -237,15 +237,15 @@ def test_hosts_whose_configurations_differ(etc: Path, tmp_path: Path) -> None:
     configure(etc, "node3", NEW, JOIN)
     members = ",".join(f"{name}={url}" for name, url in NEW.items())
     for name, why in (
-        ("node1", "has other members than the backup"),
-        ("node2", "has other members than the backup"),
-        ("node3", "joins a running cluster"),
+        ("node1", "lists different members than the backup"),
+        ("node2", "lists different members than the backup"),
+        ("node3", "is set up to join an existing cluster"),
     ):
         refused = restore(file, "--config", etc / f"{name}.toml")
         assert refused.exit_code == 64, refused.output
         assert refused.stderr == (
-            f"error: {etc}/{name}.toml {why}; choose the members with --members NAME=ADDRESS,...,"
-            " the same on every host\n"
+            f"error: {etc}/{name}.toml {why}; specify the members with --members NAME=ADDRESS,...,"
+            " using the same value on every host\n"
         )
         assert f"Backup         {members}\n" in refused.stdout, "users can copy it"
         assert not (data / name).exists()
@@ -295,9 +295,9 @@ def test_the_members_of_a_node_with_data_are_not_changed(etc: Path, tmp_path: Pa
 @pytest.mark.parametrize(
     ("members", "message"),
     [
-        ("node1", "'node1' is not a node; write NAME=ADDRESS"),
-        ("node2=tls+tcp://192.0.2.2:1", "node1 is not one of [members]"),
-        ("node1=192.0.2.1,node2=192.0.2.2", "write tls+tcp:// addresses"),
+        ("node1", "'node1' is not a valid node; use NAME=ADDRESS"),
+        ("node2=tls+tcp://192.0.2.2:1", "node1 is not listed in [members]"),
+        ("node1=192.0.2.1,node2=192.0.2.2", "use tls+tcp:// addresses"),
     ],
 )
 def test_impossible_members_change_nothing(

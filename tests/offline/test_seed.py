@@ -75,6 +75,6 @@ def test_a_state_that_cannot_be_written() -> None:
 def test_data_are_not_replaced_by_mistake() -> None:
     files = SimulatedFiles()
     make(files)
-    with pytest.raises(DirectoryMismatch, match="a node has its data there"):
+    with pytest.raises(DirectoryMismatch, match="already contains a node's data"):
         make(files, b"another state")
     assert view(open_disk(files)) == WHOLE

@@ -115,7 +115,7 @@ def test_add_must_agree_with_the_records(refusal, host, key, change, reason):
 @pytest.mark.parametrize(
     "words, state, reason",
     [
-        (ADD, (IN_SYNC,), "is working on /dev/x"),
+        (ADD, (IN_SYNC,), "is attached to /dev/x"),
         (ADD, (DISKLESS._replace(primary=True),), "is in use on this host"),
         (f"{ADD} --peer node3", (ALONE, BOTH, ALONE), "node2 still has a copy"),
         (f"{ADD} --peer node3", (ALONE, PEER), "node2 may have newer data"),

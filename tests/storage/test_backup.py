@@ -152,7 +152,7 @@ def test_an_invalid_description_is_refused(tmp_path: Path, change: dict[str, obj
 def test_a_newer_format_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(ending({"format": 2, "whatever": 1}))
-    with pytest.raises(NoBackup, match="newer than this raftd knows"):
+    with pytest.raises(NoBackup, match="newer than this raftd supports"):
         backup.verify(path)
 
 

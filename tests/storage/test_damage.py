@@ -304,7 +304,7 @@ def test_files_from_an_older_copy_are_refused(clean: Specimen, killed: Specimen)
     open_disk(twin).save(HardState(3, None), [])
     mixed = clean.files.killed()
     mixed.seen[DATA / "hard-state"] = twin.seen[DATA / "hard-state"]
-    assert "was closed in term 2" in str(outcome(lambda: open_disk(mixed)))
+    assert "the node stopped in term 2" in str(outcome(lambda: open_disk(mixed)))
 
 
 def frame_ends(content: bytes | bytearray) -> list[int]:
@@ -326,8 +326,8 @@ def test_an_error_says_where_the_damage_is_and_what_to_do(killed: Specimen) -> N
     error = raised.value
     assert (error.file, error.offset) == (killed.first, SECTOR)
     assert (error.first_index, error.last_index) == (1, 4)
-    assert "Entries from 1 to 4 are in doubt" in str(error)
-    assert "replace this one" in str(error)
+    assert "Entries from 1 to 4 may be corrupt or missing" in str(error)
+    assert "replace this member" in str(error)
 
 
 def test_nothing_is_changed_when_the_start_is_refused(killed: Specimen) -> None:

@@ -47,7 +47,7 @@ def test_a_second_process_is_told_who_uses_the_directory(tmp_path: Path) -> None
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"locked\n"
         with pytest.raises(
-            DirectoryLocked, match=f"another raftd, process {holder.pid},"
+            DirectoryLocked, match=rf"another raftd process \(PID {holder.pid}\)"
         ) as raised:
             open_disk(path=tmp_path)
         assert raised.value.pid == holder.pid
@@ -62,7 +62,7 @@ def test_a_second_disk_in_one_process_is_refused() -> None:
     with pytest.raises(DirectoryLocked, match=str(os.getpid())):
         open_disk(files)
     files.seen[DATA / "lock"].content[:] = b""
-    with pytest.raises(DirectoryLocked, match="another raftd uses") as raised:
+    with pytest.raises(DirectoryLocked, match="another raftd process is using") as raised:
         open_disk(files)
     assert raised.value.pid is None
     disk.close()
@@ -77,7 +77,7 @@ def test_a_new_directory_has_all_files(tmp_path: Path) -> None:
     assert len(disk.identity.node_id) == 16
     assert (disk.identity.cluster_id, disk.identity.life) == (CLUSTER, 1)
     assert not disk.was_clean
-    assert disk.notes == [f"made a new data directory {path} for a"]
+    assert disk.notes == [f"created a new data directory {path} for a"]
     for each in (path, path / "wal", path / "snapshots"):
         assert each.stat().st_mode & 0o777 == 0o700
     shared = (tmp_path / "any").stat().st_mode
@@ -170,7 +170,7 @@ def test_a_directory_without_its_identity_is_refused() -> None:
     open_disk(files).close()
     files.unlink(DATA / "node-id")
     with pytest.raises(
-        DirectoryDamaged, match=r"but hard-state exists, which may belong to any node\. "
+        DirectoryDamaged, match=r"but hard-state exists and could belong to any node\. "
     ):
         open_disk(files)
 
@@ -248,7 +248,7 @@ def test_a_start_with_a_full_disk_changes_nothing() -> None:
     files.capacity = files.used()
     for _ in range(2):
         with pytest.raises(
-            DiskFull, match="No space left on device; nothing is lost: free some space"
+            DiskFull, match="No space left on device; no data was lost: free some space"
         ):
             open_disk(files)
     files.capacity += 1000

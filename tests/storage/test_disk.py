@@ -81,7 +81,7 @@ def test_after_a_failed_write_all_calls_fail(number: int) -> None:
 @pytest.mark.parametrize(
     ("number", "hint"),
     [
-        (errno.EACCES, r"Permission denied; .* must belong to the user of the node"),
+        (errno.EACCES, r"Permission denied; .* must be owned by the user that runs the node"),
         (errno.EROFS, r"Read-only file system; .* ReadWritePaths= .see data_dir in raftd\.toml"),
         (errno.EIO, r"Input/output error$"),
     ],
@@ -148,7 +148,7 @@ def test_without_space_for_a_new_segment_nothing_changes() -> None:
     files.capacity = files.used() + 3000
     before = view(open_disk(files.killed()))
     for _ in range(3):
-        with pytest.raises(DiskFull, match="nothing is lost: free some space"):
+        with pytest.raises(DiskFull, match="no data was lost: free some space"):
             disk.save(None, entries(4, 8, 1, 900))
         with pytest.raises(DiskFull):
             disk.prepare_spare()

@@ -66,7 +66,7 @@ def test_documents_of_another_kind_are_refused() -> None:
 
 def test_a_file_that_is_too_large_is_not_read() -> None:
     """pitfall 74"""
-    with pytest.raises(DirectoryDamaged, match="too much for this file"):
+    with pytest.raises(DirectoryDamaged, match="the file is too large"):
         read(files_with(bytes(document.MAX_BYTES + 1)))
 
 

@@ -96,10 +96,10 @@ def test_no_valid_slot_is_damage_not_term_0(size: int) -> None:
     """pitfall 1"""
     files, _ = created()
     files.seen[PATH] = Inode(bytes(files.seen[PATH].content[:size]))
-    with pytest.raises(DirectoryDamaged, match="neither slot"):
+    with pytest.raises(DirectoryDamaged, match="both copies"):
         HardStateFile(files, PATH)
     files.seen[PATH] = Inode(bytes(FILE_SIZE))
-    with pytest.raises(DirectoryDamaged, match="neither slot"):
+    with pytest.raises(DirectoryDamaged, match="both copies"):
         HardStateFile(files, PATH)
     del files.seen[PATH]
     with pytest.raises(DirectoryDamaged, match="missing"):

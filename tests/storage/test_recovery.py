@@ -110,13 +110,13 @@ def test_names_that_do_not_match_the_headers_are_damage() -> None:
     refused(files, "its header belongs to a file called")
     files = three_segments()
     files.put(WAL / f"{2:08d}-{9:016d}.seg", b"twin")
-    refused(files, "a segment exists twice")
+    refused(files, "a segment is duplicated")
 
 
 def test_the_range_of_missing_entries_is_never_reversed() -> None:
     files = three_segments()
     files.put(WAL / f"{9:08d}-{1:016d}.seg", b"planted")
-    error = refused(files, "segment 4 of the log is missing.* Entries from 7 on are in doubt")
+    error = refused(files, "segment 4 of the log is missing.* Entries from 7 onward may be corrupt")
     assert (error.first_index, error.last_index) == (7, None)
 
 
@@ -165,7 +165,7 @@ def test_an_unsealed_segment_before_one_with_entries_is_damage() -> None:
     files = node_with(entries(1, 3))
     header = Header(CLUSTER, 2, 4, SEGMENT, b"saltsalt")
     leave_newest(files, raw_segment(header, entries(4, 5)))
-    refused(files, "there is no seal")
+    refused(files, "has no seal")
     files.seen[segments(files)[1]].content[:100] = bytes(100)
     refused(files, "header is not valid")
 
@@ -187,9 +187,9 @@ def test_the_seal_and_the_next_header_must_agree() -> None:
     header = Header(CLUSTER, 1, 1, SEGMENT, b"saltsalt")
     files.seen[first].content[:] = raw_segment(header, entries(1, 3), seal=5)
     leave_newest(files, VALID.ljust(SEGMENT, b"\0"))
-    refused(files, "the seal says 5, but the log continues at 4")
+    refused(files, "the seal has index 5, but the log continues at 4")
     files.seen[first].content[:] = raw_segment(header, entries(1, 2), seal=3)
-    refused(files, "this begins at index 3")
+    refused(files, "this one to begin at index 3")
 
 
 @pytest.mark.parametrize(
@@ -199,7 +199,7 @@ def test_the_seal_and_the_next_header_must_agree() -> None:
         ([[entry(2)]], "entry 2 follows entry 0"),
         ([[entry(1, 3)], [entry(2, 2)]], "term 2 follows term 3"),
         ([[entry(1, 3), entry(2, 4)], [entry(2, 2)]], "term 2 follows term 3"),
-        ([[entry(1), entry(3)]], "found entry 3 there"),
+        ([[entry(1), entry(3)]], "expected entry 2, found entry 3"),
     ],
 )
 def test_frames_in_an_impossible_order_are_damage(frames: list[list[Entry]], match: str) -> None:
@@ -230,7 +230,7 @@ def test_impossible_records_are_damage() -> None:
     refused(of_type(2), "configuration is not valid")
     with pytest.raises(DirectoryMismatch, match="unknown entry type 9"):
         open_disk(of_type(9))
-    refused(with_record(good + b"more"), "frame has other entries than its header")
+    refused(with_record(good + b"more"), "entries do not match its header")
 
 
 def test_a_file_that_is_longer_than_its_header_says_is_damage() -> None:

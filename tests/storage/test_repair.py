@@ -106,7 +106,7 @@ def test_damage_before_the_snapshots_end_loses_nothing(tmp_path: Path) -> None:
     flip(first, 700)
     plan = repair(tmp_path)
     assert plan.lost is None
-    assert SetAside(first, "the snapshot has all its entries") in plan.steps
+    assert SetAside(first, "the snapshot contains all of its entries") in plan.steps
     assert (tmp_path / "aside" / first.name).exists()
     assert view(open_disk(WithoutSync(), tmp_path)) == expected
 
@@ -221,7 +221,7 @@ def test_a_newer_directory_is_not_changed(tmp_path: Path) -> None:
 
 
 def test_an_empty_directory_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(DirectoryMismatch, match="not a data directory"):
+    with pytest.raises(DirectoryMismatch, match="not a raftd data directory"):
         Stopped(RealFiles(), tmp_path)
     assert list(tmp_path.iterdir()) == [], "looking makes nothing"
 
@@ -339,7 +339,7 @@ def test_a_repair_that_was_killed_can_be_repeated(tmp_path: Path, number: int) -
 
 def test_a_directory_in_use_is_refused(tmp_path: Path) -> None:
     disk = open_disk(WithoutSync(), tmp_path)
-    with pytest.raises(StorageError, match="uses this data directory"):
+    with pytest.raises(StorageError, match="is using this data directory"):
         Stopped(RealFiles(), tmp_path)
     disk.close()
 

@@ -49,7 +49,7 @@ def test_newer_or_impossible_headers_are_refused() -> None:
         form.decode_header(with_version(2))
     assert raised.value.newer
     for size in (0, 4095, form.MAX_SEGMENT + 1, 2**63):
-        with pytest.raises(HeaderError, match="its header says"):
+        with pytest.raises(HeaderError, match="header has an invalid size"):
             form.decode_header(msgspec.structs.replace(HEADER, size=size).encode())
 
 

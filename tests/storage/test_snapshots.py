@@ -138,12 +138,12 @@ def test_a_start_refuses_a_damaged_snapshot_even_if_there_is_an_older_one() -> N
     for spoil in (b"new statE", b"new stat", b"new state."):
         files = whole.killed()
         files.seen[newest].content[:] = spoil
-        with pytest.raises(DirectoryDamaged, match=r"SHA-256|bytes, not 9") as raised:
+        with pytest.raises(DirectoryDamaged, match=r"SHA-256|bytes instead of 9") as raised:
             open_disk(files)
         assert (raised.value.first_index, raised.value.last_index) == (1, 9)
     files = whole.killed()
     files.unlink(newest)
-    with pytest.raises(DirectoryDamaged, match="bytes are missing"):
+    with pytest.raises(DirectoryDamaged, match="snapshot file is missing"):
         open_disk(files)
     disk = open_disk(whole)
     assert disk.read_snapshot(0, 100) == b"new state"

@@ -187,7 +187,7 @@ def test_damage_is_found_when_entries_are_read() -> None:
     with pytest.raises(DirectoryDamaged, match="is missing"):
         disk.read(2, 3, 1000)
     disk._wal._index.words[0], disk._wal._index.words[1] = disk._wal._index.words[:2][::-1]
-    with pytest.raises(DirectoryDamaged, match=r"found entry 1 there|is missing"):
+    with pytest.raises(DirectoryDamaged, match=r"found entry 1\.|is missing"):
         disk.read(2, 2, 1000)
 
 

@@ -78,7 +78,7 @@ def test_damage_in_the_log_is_refused_and_nothing_changed() -> None:
             follower.wait_for_exit(65)
             assert segment.name in follower.log_of_this_life
             assert "byte" in follower.log_of_this_life
-            assert "in doubt" in follower.log_of_this_life
+            assert "may be corrupt or missing" in follower.log_of_this_life
             assert "Traceback" not in follower.log_of_this_life
             assert segment.read_bytes() == damaged
         segment.write_bytes(data)

@@ -80,6 +80,7 @@ def test_start_on_a_full_disk() -> None:
             assert "No space left" in follower.log_of_this_life
             assert "Traceback" not in follower.log_of_this_life
             assert "damaged" not in follower.log_of_this_life
+            assert "corrupt" not in follower.log_of_this_life
         cluster.wait_until_writable(leader, "a", "2")
         (follower.data / "filler").unlink()
         cluster.start()

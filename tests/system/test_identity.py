@@ -21,7 +21,7 @@ def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() ->
         kept = wiped.directory / "kept"
         wiped.data.rename(kept)
         wiped.start()
-        leader.wait_for_log(f"{wiped.name} came back with another node id")
+        leader.wait_for_log(f"{wiped.name} returned with a different node ID")
         wiped.wait_for_log("refuses this node")
         status = wiped.wait_until_up()
         assert "wiped" in str(_problem(status, wiped)), "it says so itself"
@@ -105,7 +105,7 @@ def test_second_daemon_on_a_data_directory_says_who_has_it() -> None:
         cluster.nodes["second"] = second
         second.start()
         second.wait_for_exit(75)
-        assert f"process {first.pid}" in second.log
+        assert f"PID {first.pid}" in second.log
         assert str(first.data) in second.log
         cluster.wait_until_writable(first)
 

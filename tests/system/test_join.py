@@ -66,7 +66,7 @@ def test_mistakes_and_interruptions_do_not_use_a_token_up(site, monkeypatch):
     tokens = site.init()
     token = tokens["node2"]
     for text, status, said in (
-        (before_the_start, 75, "another key than the token says"),
+        (before_the_start, 75, "a key that does not match the token"),
         (replaced, 78, "no longer valid; run `raftctl members token node2`"),
         (token[:-9], 64, "copy it again"),
         (b"\xff" * 99_999, 64, "not a token"),
@@ -107,7 +107,7 @@ def test_mistakes_and_interruptions_do_not_use_a_token_up(site, monkeypatch):
 def test_init_changes_nothing_on_the_wrong_host_or_over_another_cluster(site):
     one = site.three[0]
     said = one.raftd("init", "--tokens", "node1=203.0.113.9", site.members[1], status=64).stderr
-    assert "on the host that is named first" in said
+    assert "on the first host in the list" in said
     one.raftd("init", "--tokens", "--trust-network", *site.members, status=64)
     one.config.write_text(one.config.read_text() + '[members]\nnode1 = ""\n')
     assert "--force" in one.raftd("init", "--tokens", *site.members, status=64).stderr
@@ -186,7 +186,7 @@ def test_an_older_cluster_gets_own_keys_and_is_restored_and_recovered(site, tmp_
     def recover():
         (three.data / "keys").unlink()
         plan = three.raftd("recover", three.data, status=64)
-        assert "are printed for node1, node2" in plan.stdout
+        assert "will be printed for node1, node2" in plan.stdout
         return three.raftd("recover", three.data, "--yes", plan.stderr.split()[-1])
 
     for first, begin in (

@@ -70,6 +70,7 @@ def test_a_state_or_snapshot(node, change):
     node.wait_for_exit(65)
     assert "format 77" in node.log
     assert "damage" not in node.log
+    assert "corrupt" not in node.log
     assert all(is_refused(tool, node.data) for tool in ("inspect", "repair", "recover"))
     assert content(node.data) == before
 

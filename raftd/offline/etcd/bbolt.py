@@ -41,10 +41,10 @@ class Reader:
         self._size = size
         self._page_size = META.unpack(self._read(HEADER.size, META.size))[2]
         if self._page_size not in _PAGE_SIZES:
-            raise Malformed(f"its page size is {self._page_size}")
+            raise Malformed(f"invalid page size {self._page_size}")
         valid = [meta for page in (0, 1) if (meta := self._meta(page))]
         if not valid:
-            raise Malformed(f"it has no valid meta page of bbolt's version {VERSION}")
+            raise Malformed(f"no valid meta page of bbolt version {VERSION}")
         seen: set[int] = set()
         self.buckets = dict(self._walk(self._node(max(valid)[1], seen), seen, 0))
 
@@ -72,7 +72,7 @@ class Reader:
         if (head := self.buckets.get(bucket)) is None:
             return HEADER.pack(0, LEAF, 0, 0)
         if len(head) < BUCKET.size:
-            raise Malformed(f"the bucket {bucket.decode()} is cut short")
+            raise Malformed(f"the bucket {bucket.decode()} is truncated")
         (root,) = BUCKET.unpack_from(head)
         return self._node(root, seen) if root else head[BUCKET.size :]
 
@@ -89,7 +89,7 @@ class Reader:
         node = self._read(start, (1 + further) * self._page_size)
         pages = range(page, page + 1 + further)
         if own != page or not seen.isdisjoint(pages):
-            raise Malformed(f"page {page} is out of place")
+            raise Malformed(f"page {page} has the wrong ID or is referenced twice")
         seen.update(pages)
         return node
 
@@ -97,11 +97,11 @@ class Reader:
         self, node: bytes, seen: set[int], depth: int, only_last: bool = False
     ) -> Iterator[Pair]:
         if len(node) < HEADER.size or depth > _MAX_DEPTH:
-            raise Malformed("a bucket is cut short or too deep")
+            raise Malformed("a bucket is truncated or its tree is too deep")
         page, kind, count, _ = HEADER.unpack_from(node)
         end = HEADER.size + count * LEAF_ELEMENT.size
         if kind not in (BRANCH, LEAF) or end > len(node):
-            raise Malformed(f"page {page} is not part of a tree")
+            raise Malformed(f"page {page} is not a valid branch or leaf page")
         elements = range(HEADER.size, end, LEAF_ELEMENT.size)
         for element in elements[-1:] if only_last else elements:
             if kind == BRANCH:
@@ -112,7 +112,7 @@ class Reader:
             key = element + distance
             value = key + key_size
             if key < end or value + value_size > len(node):
-                raise Malformed(f"the values of page {page} do not fit into it")
+                raise Malformed(f"the values of page {page} overlap or exceed the page")
             end = value + value_size
             yield node[key:value], node[value:end]
 
@@ -121,4 +121,4 @@ class Reader:
             self._file.seek(start)
             if len(data := self._file.read(size)) == size:
                 return data
-        raise Malformed(f"it ends before byte {start + size}")
+        raise Malformed(f"the database ends before byte {start + size}")

@@ -46,14 +46,14 @@ _NAMED = 5
 """How many examples of each kind of unsupported data an error message lists."""
 _MISFITS = {
     "keys under raftd/": f"SELECT key FROM items WHERE NOT ({VISIBLE})",
-    f"keys of over {MAX_KEY_BYTES} bytes": (
+    f"keys longer than {MAX_KEY_BYTES} bytes": (
         f"SELECT key FROM items WHERE length(key) > {MAX_KEY_BYTES}"
     ),
-    f"values of over {MAX_VALUE_BYTES >> 20} MiB": (
+    f"values larger than {MAX_VALUE_BYTES >> 20} MiB": (
         f"SELECT key FROM events WHERE length(value) > {MAX_VALUE_BYTES}"
     ),
     "leases with a negative ID": "SELECT id FROM leases WHERE id < 0",
-    f"leases with over {MAX_LEASE_KEYS} keys": (
+    f"leases with more than {MAX_LEASE_KEYS} keys": (
         f"SELECT id FROM leases WHERE keys > {MAX_LEASE_KEYS}"
     ),
 }
@@ -79,9 +79,9 @@ class EtcdSource:
             self._snapshot = found = Snapshot(file)
             self._users = Users(Reader(file, found.size))
         if found.revision > founding.MAX_FIRST_INDEX - founding.LEAST_GAP:
-            raise NoBackup(f"{self._name}: its revision, {found.revision}, is too high for raftd")
-        # The cluster id is made from this, so hosts that disagree about leases refuse each other.
-        # So do those with raftd 0.2, which leaves the users out.
+            raise NoBackup(f"{self._name}: revision {found.revision} is too high for raftd")
+        # The cluster ID is derived from this, so hosts that disagree about leases reject each
+        # other. The same applies to hosts with raftd 0.2, which does not import users.
         users = b"users" if self._users.clients else b""
         digest = hashlib.sha256(found.sha256 + bytes([keep_leases]) + users).hexdigest()
         self.about = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
@@ -97,13 +97,13 @@ class EtcdSource:
     def report(self, target: Path) -> None:
         kept = f" and {_count(self._leases, 'lease')}" if self._keep_leases else ""
         click.echo(
-            f"Restored {_count(self._keys, 'key')}{kept} of etcd's revision"
+            f"Restored {_count(self._keys, 'key')}{kept} from etcd revision"
             f" {self._snapshot.revision} to {target}."
         )
         if not self._keep_leases:
             click.echo(
-                f"Left out {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
-                " The cluster grants no lease in its first minute: see --keep-leases."
+                f"Skipped {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
+                " The cluster grants no leases during its first minute; see --keep-leases."
             )
         self._users.report(self._port)
 
@@ -149,7 +149,7 @@ class EtcdSource:
                 continue
             event = max(event + 1, event_id(change.mod_revision, 1))
             if revision_of(event) != change.mod_revision:
-                self._refuse(f"as many keys as revision {change.mod_revision} has put at once")
+                self._refuse(f"the number of keys written in revision {change.mod_revision}")
             yield event, change
 
     def _add_leases(self, cursor: sqlite3.Cursor, first_index: int) -> None:
@@ -172,8 +172,8 @@ class EtcdSource:
 
     def _refuse(self, what: str) -> NoReturn:
         raise NoBackup(
-            f"{self._name}: raftd cannot hold {what}. Remove them in etcd, compact it, and save a"
-            " new snapshot"
+            f"{self._name}: raftd does not support {what}. Delete this data in etcd, compact etcd,"
+            " and save a new snapshot"
         )
 
     @contextmanager
@@ -182,7 +182,7 @@ class EtcdSource:
             yield
         except Malformed as error:
             raise NoBackup(
-                f"{self._name}: this is not a whole snapshot of etcd: {error}; make one with"
+                f"{self._name}: not a valid etcd snapshot: {error}; create one with"
                 " `etcdctl snapshot save`"
             ) from error
 

@@ -27,14 +27,15 @@ class Snapshot:
         self.size = file.seek(0, os.SEEK_END) - _HASH_BYTES
         if self.size % _SECTOR:
             raise Malformed(
-                "it has no checksum, so it is incomplete or a copy from etcd's data directory"
+                "the file has no checksum, so it is truncated or was copied from etcd's data"
+                " directory"
             )
         self.sha256 = _sha256(file, self.size)
         if self.sha256 != file.read(_HASH_BYTES):
-            raise Malformed("its SHA-256 has changed")
+            raise Malformed("SHA-256 checksum mismatch")
         self._database = database = bbolt.Reader(file, self.size)
         if not {b"key", b"meta"} <= database.buckets.keys():
-            raise Malformed("it is a database of another program")
+            raise Malformed("the file is a bbolt database of another program")
         ends = [value for name, value in database.pairs(b"meta") if name in COMPACTIONS]
         ends.append(database.last_key(b"key"))
         self.revision = max([1, *(_revision(each) for each in ends if each)])
@@ -44,7 +45,7 @@ class Snapshot:
         for name, value in self._database.pairs(b"lease"):
             lease = _decode(pb.StoredLease, value)
             if not lease.ID or name != lease.ID.to_bytes(8, signed=True):
-                raise Malformed(f"lease {lease.ID:x} is out of place")
+                raise Malformed(f"lease {lease.ID:x} has an invalid ID or is under the wrong key")
             yield lease.ID, lease.TTL
 
     def changes(self, activity: str) -> Iterator[Message]:
@@ -59,7 +60,7 @@ class Snapshot:
                 and 0 < change.version < 2**62
                 and 0 < change.create_revision <= change.mod_revision == revision <= self.revision
             ):
-                raise Malformed(f"a change at revision {revision} contradicts itself")
+                raise Malformed(f"a change at revision {revision} is inconsistent")
             yield change
         progress(self.size)
 
@@ -83,4 +84,4 @@ def _decode(kind: Message, data: bytes) -> Message:
     try:
         return kind.FromString(data)
     except DecodeError:
-        raise Malformed("a key or lease in it cannot be decoded") from None
+        raise Malformed("a key or lease cannot be decoded") from None

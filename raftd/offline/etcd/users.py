@@ -46,16 +46,18 @@ class Users:
             for name, user in database.pairs(b"authUsers"):
                 self._add(name, pb.StoredUser.FromString(user))
         except DecodeError:
-            raise Malformed("a user or role in it cannot be decoded") from None
+            raise Malformed("a user or role cannot be decoded") from None
 
     def _add(self, stored_name: bytes, user: Message) -> None:
         name = stored_name.decode(errors="surrogateescape")
         password = "" if user.options.no_password else user.password.decode("latin-1")
         if not is_name(name):
-            self.left_out.append(f"the user {show(stored_name)}: no client can have this name")
+            self.left_out.append(f"the user {show(stored_name)}: not a valid client name")
         elif password and not password_hash.is_usable(password):
             limit = password_hash.MAX_COST
-            self.left_out.append(f"the user {name}: its hash is no bcrypt of a cost up to {limit}")
+            self.left_out.append(
+                f"the user {name}: the password hash is not bcrypt with a cost of at most {limit}"
+            )
         elif b"root" in user.roles:
             self.clients[name] = Client(all=True, password=password)
         else:
@@ -71,9 +73,9 @@ class Users:
         for each in permissions:
             prefix = _prefix_of(each)
             if prefix is None or prefix.startswith(PREFIX):
-                why = "it is no prefix" if prefix is None else "it is under raftd/"
+                why = "only prefixes are supported" if prefix is None else "raftd/ is reserved"
                 verb = _VERBS.get(each.kind, "use")
-                self.left_out.append(f"{name} may {verb} {_keys_of(each)}: {why}")
+                self.left_out.append(f"permission for {name} to {verb} {_keys_of(each)}: {why}")
                 continue
             if each.kind in {_READ, _READ_WRITE}:
                 read.add(prefix)
@@ -83,15 +85,19 @@ class Users:
         for prefix in sorted(write):
             if not covers(readable, prefix, end_of(prefix)):
                 write.remove(prefix)
-                self.left_out.append(f"{name} may write {show(prefix)}: it could then read it, too")
+                self.left_out.append(
+                    f"permission for {name} to write {show(prefix)}: it would also allow reading"
+                )
         return tuple(sorted(read - write)), tuple(sorted(write))
 
     def report(self, port: Etcd) -> None:
         """Print the imported users and any warnings. `port` is the node's [etcd] section."""
         if self.clients:
-            click.echo("\n".join(["etcd's users are now these clients:", *table_of(self.clients)]))
+            click.echo(
+                "\n".join(["Imported these etcd users as clients:", *table_of(self.clients)])
+            )
         for each in dict.fromkeys(self.left_out):
-            say.warning(f"not kept: {each}")
+            say.warning(f"not imported: {each}")
         if self.were_checked:
             for each in _advice(port):
                 say.warning(each)
@@ -115,8 +121,8 @@ def _advice(port: Etcd) -> Iterator[str]:
     plaintext = ", ".join(str(url) for url in port.listen if not url.is_encrypted)
     if not port.plaintext_needs_login and (plaintext or not port.listen):
         yield (
-            f"etcd demanded a login, but at {plaintext or 'an http:// address'} everybody would"
-            " have all rights without one: set plaintext_needs_login = true in [etcd] on each host"
+            f"etcd required authentication, but at {plaintext or 'an http:// address'} anyone would"
+            " have full access without it: set plaintext_needs_login = true in [etcd] on each host"
         )
     if not port.allow_no_certificate and (port.is_encrypted or not port.listen):
         yield (

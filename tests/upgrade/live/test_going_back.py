@@ -74,6 +74,7 @@ def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
         agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
         assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
+        assert not any("corrupt" in node.log for node in cluster)
 
 
 def add_and_remove_an_old_host(earlier, cluster):

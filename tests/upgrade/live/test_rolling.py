@@ -76,6 +76,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
             assert program.wait(60) == 0
         wait_until_equal(cluster)
         assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
+        assert not any("corrupt" in node.log for node in cluster)
 
 
 @pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
