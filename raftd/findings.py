@@ -1,7 +1,8 @@
-"""`Finding`: one thing that is wrong, and the next command to type. `CODES` lists all kinds.
+"""Findings: problems that raftd has diagnosed, each with its cause and the next command to run.
 
-A released code keeps its meaning. raftd.node.diagnosis finds those about the members,
-raftd.api.diagnosis those about services, jobs and reboots. docs/monitoring.md explains each.
+`CODES` lists every kind of finding. The meaning of a released code never changes.
+raftd.node.diagnosis reports the findings about members, and raftd.api.diagnosis reports those about
+services, disks, jobs and reboots. docs/findings.md explains each code.
 """
 
 from __future__ import annotations
@@ -70,17 +71,19 @@ CODES = {
     "backup-old": Kind(),
     "restart-pending": Kind(),
 }
-"""The worst come first, and causes before their effects."""
+"""In display order: the most severe findings first, and causes before their effects."""
 
 
 class Finding(msgspec.Struct, frozen=True):
     code: str
     severity: str
     subject: str
+    """The member, unit, disk, job or setting that is affected, or CLUSTER."""
     cause: str
+    """A statement for people, shown after the subject. Programs must rely on `code` instead."""
     command: str
     host: str | None = None
-    """The member on whose host to type the command; None for any."""
+    """The member on whose host to run the command, or None for any host."""
     blocks_reboot: bool = False
     """Whether the host of the node that was asked must not reboot."""
 
@@ -88,7 +91,9 @@ class Finding(msgspec.Struct, frozen=True):
 def finding(
     code: str, subject: str, cause: str, command: str, on: str | None = None, *, blocks: bool = True
 ) -> Finding:
-    """`blocks` is False if the asked node's host may reboot whatever the code says."""
+    """Create a finding with the severity of its code. `on` is the host for the command.
+
+    Pass `blocks=False` if the queried node's host may reboot although the code blocks reboots."""
     kind = CODES[code]
     return Finding(code, kind.severity, subject, cause, command, on, blocks and kind.blocks_reboot)
 

@@ -1,6 +1,6 @@
-"""`Health`: the status with the one list of findings, and whether this node is ready.
+"""`Health` reports the cluster status with all findings, and whether this node is ready.
 
-Nothing runs until somebody asks. Timeouts are in seconds.
+Everything is computed on demand; there is no background task. Timeouts are in seconds.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftd.node.node import Node
 from raftd.workloads.keys import REBOOT
 
 MONITOR = Caller(DAEMON.uid)
-"""It has the daemon's rights, but its reads wait with those of clients, and delay no lease."""
+"""Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
 
 
 class Health:
@@ -30,7 +30,9 @@ class Health:
         self._locks = locks
 
     async def status(self, *, caller: Caller, timeout: float = 1.0) -> ClusterStatus:
-        """Works without a quorum. It names units and jobs, so it is not for remote clients.
+        """Return the cluster status, including the findings about services, disks and jobs.
+
+        This works without a quorum. Remote clients are denied, because it lists units and jobs.
 
         If the services could not be examined, the findings include a critical one or `not-ready`.
         raftctl relies on that to report UNKNOWN.
@@ -57,7 +59,7 @@ class Health:
     async def workloads(
         self, *, caller: Caller = MONITOR, timeout: float = 1.0, failovers: bool = True
     ) -> Workloads:
-        """As far as this node has applied the log. Raises CallFailed."""
+        """Return the workloads according to this node's applied state. Raises CallFailed."""
         with trio.move_on_after(timeout):
             reading = Reading(self._store, self._locks, caller, timeout)
             return await reading.workloads(failovers=failovers)
@@ -66,7 +68,7 @@ class Health:
     async def why_not_ready(
         self, *, caller: Caller = MONITOR, timeout: float = 1.0
     ) -> Finding | None:
-        """None if this node can serve a linearizable read."""
+        """Return a `not-ready` finding, or None if this node can serve a linearizable read."""
         check(caller, Action.STATUS)
         try:
             await self._store.get(REBOOT.encode(), caller=MONITOR, timeout=timeout)
@@ -82,4 +84,5 @@ class Health:
 
     def _not_ready(self, error: CallFailed, command: str) -> Finding:
         name = self._node.name
+        # The readiness check prints the cause directly after the node's name.
         return finding("not-ready", name, f"cannot serve clients: {error}", command, name)

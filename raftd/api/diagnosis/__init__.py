@@ -1,4 +1,5 @@
-"""The findings about services, disks, jobs and reboots. raftd.workloads has the rules.
+"""Findings about services, disks, jobs and reboots.
 
-`reading` fetches the records. `services`, `disks` and `rules` put what is wrong into words.
+`reading` fetches the records from the store, and raftd.workloads evaluates them. `services`,
+`disks` and `rules` turn the results into findings.
 """

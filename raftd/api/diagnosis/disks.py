@@ -1,4 +1,4 @@
-"""`findings`: what is wrong with one replicated disk."""
+"""Findings about one replicated disk."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftd.workloads.disks import Disk
 def findings(
     name: str, disk: Disk, units: Mapping[str, Service], status: ClusterStatus
 ) -> Iterator[Finding]:
-    """Only the first finding with each code is shown, so the most urgent one comes first."""
+    """Yield the findings about a disk, most urgent first: only the first of each code is shown."""
     disk = disk.seen_by(status.cluster_id, status.responding)
     hosts = disk.record.hosts
     users = [
@@ -94,7 +94,7 @@ def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:
 
 def _outage(name: str, disk: Disk) -> tuple[str, str, str | None]:
     """Return the cause, the next command and its host for a disk without a current copy. The
-    command is never one that loses data."""
+    suggested command never discards data."""
     hosts, use = disk.record.hosts, f"raftctl disks use {quote(name)}"
     if {disk.state(each) for each in hosts} <= {disks.BLANK, disks.ABSENT}:
         return f"{name} is blank. Initialize it on the host with the data", f"{use} --mkfs", None

@@ -1,6 +1,6 @@
-"""`Reading.workloads`: the services, disks, jobs and reboot that raftctl has recorded under raftd/.
+"""Reads the records of services, disks, jobs and reboots that raftctl stores under raftd/.
 
-It reads only this node's state, so it needs no quorum.
+`Reading.workloads` reads only this node's state, so it needs no quorum.
 """
 
 from __future__ import annotations
@@ -22,26 +22,28 @@ from raftd.workloads.reboots import Turn
 from raftd.workloads.services import Candidate, Move
 
 _CHANGES = 50
-"""So many changes of a set's reports are searched for the beginning of its stop or start."""
+"""How many changes to a set's reports are searched for the time when it began to stop or start."""
 _ALL_CHANGES = 500
-"""So many changes of all reports are searched for the hosts on which an agent is missing."""
+"""How many changes to all reports are searched for hosts that used to run an agent."""
 
 
 class Workloads(NamedTuple):
-    """All that is recorded."""
+    """The decoded records of all workloads."""
 
     units: dict[str, Service]
     jobs: dict[str, Run]
-    """The last run of each. Its node is not looked up if it has succeeded."""
+    """The last run of each job. The node of a successful run is not looked up."""
     boots: dict[str, Item]
+    """The published boot ID of each node's host."""
     turn: Turn | None
+    """The current turn to reboot, if a host has it."""
     damaged: list[str]
-    """Keys of jobs or of the reboot whose values make no sense."""
+    """Job and reboot keys whose values cannot be decoded."""
     disks: dict[str, Disk]
 
 
 class Reading:
-    """One look at the store."""
+    """A single pass over the store. Create a new instance for each pass."""
 
     def __init__(self, store: Store, locks: Locks, caller: Caller, timeout: float) -> None:
         self._store = store
@@ -53,7 +55,9 @@ class Reading:
         self._reports: tuple[Event, ...] | None = None
 
     async def workloads(self, *, failovers: bool) -> Workloads:
-        """The times of `failovers` cost a query for each unit. Raises CallFailed."""
+        """Read all workloads. Raises CallFailed.
+
+        With `failovers`, also look up when each unit last failed over, at one query per unit."""
         self._boots, records = await self._below_each(keys.BOOTS, keys.DISKS)
         units, runs = await self._units(failovers=failovers), await self._jobs()
         turn, disks = await self._turn(), await self._disks(records) if records else {}
@@ -75,7 +79,8 @@ class Reading:
         }
 
     async def _queues(self) -> dict[str, list[Candidate]]:
-        """In one query: on a busy host, each one waits long for its thread."""
+        """Return the lock queue of each unit. This takes a single query, because on a busy host
+        every query waits a long time for its thread."""
         name = keys.UNITS.removesuffix("/").encode()
         found: dict[str, list[Candidate]] = {}
         for each in await self._locks.list(

@@ -1,4 +1,4 @@
-"""`findings`: what is wrong with the services, the disks, the jobs and the turn to reboot."""
+"""Collects the findings about all workloads, and builds those about jobs and the reboot turn."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftd.workloads.keys import JOBS, REBOOT
 
 
 def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:
-    """`own_ms` is the time by this node's clock."""
+    """Yield the findings about all workloads. `own_ms` is the time on this node's clock."""
     for name, disk in workloads.disks.items():  # first, because they explain an outage best
         yield from disks.findings(name, disk, workloads.units, status)
     for unit, service in workloads.units.items():
@@ -74,7 +74,7 @@ def _sighting(run: Run, workloads: Workloads, status: ClusterStatus) -> Sighting
 
 
 def _has_ended(process: str) -> bool:
-    """False if the process is in another namespace, where it cannot be seen."""
+    """Return whether the process has exited. One in another PID namespace counts as running."""
     space, _, pid = process.partition(":")
     with suppress(OSError, ValueError, OverflowError):
         if int(space) == Path("/proc/self/ns/pid").stat().st_ino:

@@ -1,4 +1,4 @@
-"""`findings`: what is wrong with one elected unit."""
+"""Findings about one elected service."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _FENCES = "systemctl status --all 'raftd-fence@*'"
 
 
 def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condition:
-    """`own_ms` is the time by this node's clock."""
+    """Return the condition of a service. `own_ms` is the time on this node's clock."""
     members = {each.name: each for each in status.members}
     down = {each.subject for each in status.findings if each.code == "member-down"} & set(members)
     gone = {name for name in down if (members[name].last_contact_ms or 0) >= SILENCE_MS}
@@ -62,7 +62,7 @@ def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
 
 
 class _Words:
-    """The findings that a unit can have."""
+    """Builds the findings about one service."""
 
     def __init__(self, unit: str, service: Service, status: ClusterStatus, now_ms: int) -> None:
         self._unit = unit
@@ -157,7 +157,7 @@ class _Words:
         report = self._service.report
         hosts = (self._holder, *self._standbys)
         has_slice = any(name.endswith(".slice") for each in hosts for name in report(each).units)
-        # A standby without a report may only just have joined. Such a holder has an agent of 0.2.
+        # A standby without a report may have just joined. A holder without one runs a 0.2 agent.
         known = [each for each in hosts if report(each).phase]
         known += [self._holder] if self._service.says_it_runs and self._holder not in known else []
         old = [each.node for each in known if has_slice and not report(each).kills_slices]
@@ -217,7 +217,7 @@ class _Words:
         return f"has been {phase} for {duration(self._service.changing_ms(self._now_ms))}"
 
     def _look_at(self, candidate: Candidate) -> str:
-        """The command that shows why the set does not run on that host."""
+        """Return the command that shows why the set does not run on the candidate's host."""
         if self._service.report(candidate).fence == FENCE_MISSING:
             return _FENCES
         return f"systemctl status {self._name}" if candidate.cannot_start else self._journal

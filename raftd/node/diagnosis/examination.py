@@ -1,4 +1,4 @@
-"""`Examination.vitals`: what only this node can know, collected when somebody asks for a status."""
+"""`Examination.vitals` collects this node's local findings and measurements for a status."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from raftd.storage.errors import StorageError
 from raftd.transport.troubles import loses_large
 
 PATIENCE_S = 0.1
-"""A status does not wait longer for a disk."""
+"""The longest time that a status request waits for a disk."""
 BACKUPS_PATIENCE_S = 5.0
 BEHIND_MS = 30_000
 SLOW_WINDOW_S = 300.0
@@ -32,14 +32,14 @@ Warnings = Callable[[], dict[str, str | None]]
 
 
 class Behind(NamedTuple):
-    """At `since`, in trio's seconds, a member had not reached this index."""
+    """At the trio time `since`, a member had not reached `commit_index`."""
 
     commit_index: int
     since: float
 
 
 class Lags(NamedTuple):
-    """Who is behind. `Vitals` explains the last two fields."""
+    """The findings about members that lag behind. `Vitals` explains the last two fields."""
 
     certain: list[Finding]
     by_clock: list[Finding]
@@ -47,8 +47,10 @@ class Lags(NamedTuple):
 
 
 class Examination:
-    """`warnings` return those of other parts, by code. `elections` counts the unplanned ones in
-    the last so many seconds."""
+    """Examines this node on demand.
+
+    Each function in `warnings` returns the warnings of another component, by finding code.
+    `elections` returns the number of unplanned elections within the given number of seconds."""
 
     def __init__(
         self,
@@ -65,16 +67,17 @@ class Examination:
         self._warnings = warnings
         self._elections = elections
         self._from_disks: list[Finding] = []
-        """If the disks answer too late, the next status has what they showed."""
+        """The result of the last disk check. If a check is slow, the next status reports it."""
         self._from_backups: list[Finding] = []
         self._lags = Lags([], [], {})
         self._seen_behind: dict[str, Behind] = {}
         self._one_thread = trio.CapacityLimiter(1)
         self._looking: trio.Event | None = None
+        """Set when the running disk check completes. None while no check is running."""
 
     @property
     def warning(self) -> str | None:
-        """What an administrator should check although the node works."""
+        """The first warning about a node that otherwise works, or None."""
         return next((cause for _, cause in self._warned()), None)
 
     def _warned(self) -> list[tuple[str, str]]:
@@ -97,7 +100,8 @@ class Examination:
         )
 
     def _trouble_with(self, name: str) -> str | None:
-        """Messages that were lost say nothing about a member that has all entries by now."""
+        """Return why calls to a member fail. Lost large messages are ignored once the member has
+        all entries."""
         why = self._peers.trouble_with(name)
         state = self._core.state
         is_behind = (
@@ -126,7 +130,7 @@ class Examination:
         done.set()
 
     def _examine_host(self, used_bytes: int) -> list[Finding]:
-        """Runs in a thread."""
+        """Check the free disk space and raftd's systemd units. This runs in a thread."""
         name, core = self._name, self._core
         return host.space(name, core.disk.path, used_bytes) + units.examine(name, core.wall_clock())
 
@@ -182,8 +186,8 @@ class Examination:
         return lags
 
     async def _lag(self, lags: Lags, name: str, index: int, verb: str, watched_ms: int) -> None:
-        """If this node has not watched the member for long, the age of the entry after `index`
-        shows for how long it has been behind."""
+        """Add a finding to `lags` if the member has been behind for too long. If this node has not
+        observed the member for that long, the age of the entry after `index` decides."""
         state = self._core.state
         cause = f"has not {verb} entries {index + 1} to {state.commit_index}"
 
@@ -194,7 +198,7 @@ class Examination:
         if index + 1 < state.log.first_index:
             lags.certain.append(behind(", and needs a snapshot"))
             return
-        with suppress(StorageError, OSError):  # a status must not end the node
+        with suppress(StorageError, OSError):  # a status request must not crash the node
             for entry in await self._log.entries(index + 1, 1):
                 if name != self._name:
                     lags.next_entry_bytes[name] = entry.size

@@ -1,6 +1,6 @@
-"""`space` and `backups`: findings that the files of this host show.
+"""Findings about this host's disk space and backups: `space` and `backups`.
 
-A file system may hang, so call them in a thread.
+Call them in a thread, because a file system can hang.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ AMPLE_BYTES = 2 << 30
 BACKUP_AGE_S = 50 * 3600
 """Two days, with the timer's random delay."""
 BACKUP_TIME_S = 2 * 3600
+"""The time that a backup may take after its timer has fired."""
 
 
 def space(name: str, directory: Path, used_bytes: int) -> list[Finding]:
@@ -49,8 +50,8 @@ def show_space(directory: Path) -> str:
 
 
 def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
-    """The bytes that are free, that should stay free, and of the whole file system, if it tells.
-    The next snapshot may need as much as the node uses now."""
+    """Return the free bytes, the bytes that should stay free, and the size of the file system (0 if
+    it reports none). The next snapshot may need as much space as the node uses now."""
     disk = os.statvfs(directory)
     free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
     return free, max(used_bytes, min(total // 10, AMPLE_BYTES)), total

@@ -1,6 +1,6 @@
-"""What to say and to type if a member cannot be reached: `link_down`, `remedy` and `too_large`.
+"""Findings and remedies for a member that cannot be reached: `link_down`, `remedy`, `too_large`.
 
-They name the cause that the caller's transport has seen, and guess none.
+They report only causes that the calling node's transport has observed, and never guess.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ _ENTRY, _APPEND = "limits.entry_bytes", "limits.append_bytes"
 
 
 class Remedy(NamedTuple):
-    """`advice` ends the cause. `command` is for the host of the member `on`, or for any."""
+    """A suggested fix. `advice` is appended to the cause. `command` is to be run on the host of the
+    member `on`, or on any host if that is None."""
 
     advice: str
     command: str
@@ -29,7 +30,7 @@ class Remedy(NamedTuple):
 
 
 def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
-    """For the `trouble` that `source` has with calls to `member`, if that has a known cause."""
+    """Return the fix for the `trouble` that `source` has calling `member`, or None if unknown."""
     if not trouble or (place := _on_network(member)) is None:
         return None
     host = quote(place.host)
@@ -57,7 +58,7 @@ def link_down(source: str, member: MemberStatus, trouble: str, although: str) ->
 
 
 def too_large(vitals: Mapping[str, Vitals]) -> Iterator[Finding]:
-    """The members whose next entry is more than they accept, or than their leader sends."""
+    """Report the members whose next entry exceeds their own message limit or their leader's."""
     for leader, own in vitals.items():
         for name, size in own.next_entry_bytes.items():
             for limited in (name, leader):

@@ -1,4 +1,4 @@
-"""`Diagnosis.findings`: what the reports of all members show when they are compared."""
+"""`Diagnosis.findings` compares the reports of all members and derives findings from them."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from raftd.transport.troubles import is_unresolved, loses_large, origin_in
 from raftd.workloads.clocks import majority_bounds
 
 MAX_CLOCK_ERROR_MS = 500
-"""If a member's clock differs more from the others', there is a warning. Nothing depends on it."""
+"""A larger clock offset from the other members causes a warning. Nothing else depends on it."""
 _USABLE_CLOCK_ERROR_MS = 5000
-"""If clocks differ more, the time in an entry says nothing about its age."""
+"""With a larger clock offset, the timestamp of an entry cannot be used to determine its age."""
 _EXPLAIN_A_PROBLEM = {"state-diverged", "disk-full", "disk-stalled"}
 _LATELY_MS = 60_000
-"""A large message that is lost blocks its connection, so its recipient is silent in between."""
+"""A lost large message blocks its connection, so its recipient can be silent for this long."""
 _EXPLAIN_A_LAG = {
     *_EXPLAIN_A_PROBLEM,
     *("member-down", "member-refused", "member-not-joined", "link-down"),
@@ -27,8 +27,8 @@ _EXPLAIN_A_LAG = {
 
 
 def wrong_clocks(reports: Mapping[str, NodeReport]) -> dict[str, str]:
-    """A sentence for each member whose clock differs from most others. If most do not agree, nobody
-    knows which is wrong, and the sentence is for CLUSTER."""
+    """Return a warning for each member whose clock differs from the majority's. If no majority
+    agrees, the wrong clock cannot be identified, and there is a single warning for CLUSTER."""
     bounds = majority_bounds((each.time_ms for each in reports.values()), len(reports))
     assert bounds is not None, "a node always has its own report"
     errors = {name: each.time_ms - bounds.earliest for name, each in reports.items()}
@@ -51,7 +51,9 @@ def _spread_ms(reports: Mapping[str, NodeReport]) -> int:
 
 
 class Diagnosis:
-    """`refused` are the members that others refuse; `refusing` those that refuse this node."""
+    """Diagnoses the cluster from the reports that this node has collected.
+
+    `refused` lists the members that others refuse. `refusing` lists those that refuse this node."""
 
     def __init__(
         self,
@@ -70,11 +72,13 @@ class Diagnosis:
         self._refused = refused
         self._refusing = refusing
         self._moment_ms = settings.heartbeat_interval * 3000
+        """Three heartbeat intervals. A member that was heard within this time is running."""
         self._silence_ms = settings.election_timeout[1] * 1500
         """Within this time, a member without a leader asks for votes."""
         self._leader = reports.get(status.leader or "")
         followers = self._leader.peers if self._leader else ()
         self._answered_ms = {each.name: each.last_contact_ms or 0 for each in followers}
+        """For each follower, the time since it last responded to the leader."""
 
     def findings(self) -> tuple[Finding, ...]:
         found = [each for vitals in self._vitals.values() for each in vitals.findings]
@@ -129,15 +133,15 @@ class Diagnosis:
         return finding("no-quorum", CLUSTER, cause, "ip route", asked)
 
     def _trouble(self, source: str, member: MemberStatus) -> str:
-        """What `source` knows about its calls to the member, if anything."""
+        """Return why the calls from `source` to the member fail, or "" if no cause is known."""
         return self._vitals[source].troubles.get(member.name, "") if source in self._vitals else ""
 
     def _link(self, source: str, member: MemberStatus, although: str) -> Finding:
         return links.link_down(source, member, self._trouble(source, member), although)
 
     def _tolerance(self, working: list[str]) -> Iterator[Finding]:
-        """A voter that answers this node is no help if it does not answer the leader. One or two
-        voters never tolerate a failure: that is a choice, not a fault."""
+        """Report that a failure has left no voter to spare. A voter counts only if it also responds
+        to the leader. A healthy cluster of one or two voters is a choice, and is not reported."""
         status = self._status
         left = [name for name in working if self._answered_ms.get(name, 0) <= self._silence_ms]
         if len(left) < status.voters and status.failures_tolerated <= len(working) - len(left):
@@ -164,7 +168,8 @@ class Diagnosis:
             yield finding("member-warning", name, report.warning, _journal(name), name)
 
     def _silent(self, member: MemberStatus) -> Finding:
-        """If its messages still arrive somewhere, the member runs, and the network is at fault."""
+        """Return the finding for a member that does not respond. If its messages still reach some
+        node, the member is running and the network is at fault."""
         name, asked = member.name, self._status.node
         heard = {by: v.heard_ms[name] for by, v in self._vitals.items() if name in v.heard_ms}
         leader = self._status.leader or ""
@@ -192,7 +197,7 @@ class Diagnosis:
         return finding("member-down", name, f"{cause}: {why}", "raftctl doctor", name)
 
     def _links_to(self, member: MemberStatus) -> Iterator[Finding]:
-        """Who cannot reach a member that answers this node."""
+        """Report the nodes that cannot reach a member although it responds to this node."""
         name, asked = member.name, self._status.node
         failing = [by for by, vitals in self._vitals.items() if name in vitals.troubles]
         if self._leader and self._answered_ms.get(name, 0) > self._silence_ms:
@@ -223,7 +228,7 @@ class Diagnosis:
 
 
 def _variety(values: Mapping[str, str]) -> str | None:
-    """Such as "1 on a, b and 2 on c". None if all members have the same value."""
+    """Describe differing values, as in "1 on a, b and 2 on c". Return None if all are equal."""
     groups: dict[str, list[str]] = {}
     for name in sorted(values):
         groups.setdefault(values[name], []).append(name)

@@ -58,7 +58,7 @@ def merged(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def _failed_agents(name: str, now: float) -> Iterator[Finding]:
-    """The cause is only the reason. `merged` adds the hosts."""
+    """Yield a finding for each failed agent. The cause has no hosts yet; `merged` adds them."""
     failed = sorted(ROOT.glob(f"run/raftd-elect/{_AGENT}*.service.failed"))
     enabled = _enabled_agents() if failed else set()
     for file in failed:
