@@ -1,9 +1,9 @@
 # Alert rules for raftd. Add this file to rule_files in prometheus.yml.
-# raftd judges its own health, so most problems arrive as RaftdFinding, with the label "code".
+# raftd diagnoses itself, so most problems are reported as RaftdFinding, with the label "code".
 groups:
   - name: raftd
     rules:
-      # node_exporter keeps serving the last file of a node that has stopped. That counts as 0.
+      # node_exporter keeps serving the last file of a stopped node. Treat stale data as 0.
       - record: node:raftd_writable:fresh
         expr: raftd_writable * (time() - raftd_time_seconds <= bool 180)
 
@@ -13,7 +13,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Cluster {{ $labels.cluster_id }} cannot write. Run raftctl doctor on a member."
+          summary: "Cluster {{ $labels.cluster_id }} cannot accept writes. Run raftctl doctor."
 
       - alert: RaftdNodeDown
         expr: up{job=~".*raftd.*"} == 0
@@ -21,7 +21,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Run raftctl doctor there."
+          summary: "{{ $labels.instance }} does not respond. Run raftctl doctor on that host."
 
       - alert: RaftdAllNodesDown
         expr: max by (job) (up{job=~".*raftd.*"}) == 0
@@ -29,7 +29,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node of {{ $labels.job }} answers. Run raftctl doctor on each host."
+          summary: "No node of {{ $labels.job }} responds. Run raftctl doctor on each host."
 
       - alert: RaftdNodeNotReady
         expr: >-
@@ -39,9 +39,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }} cannot serve clients. Run raftctl doctor there."
+          summary: "{{ $labels.node }} cannot serve clients. Run raftctl doctor on that host."
 
-      # Only nodes that reach the leader count: a partitioned node takes all others for down.
+      # Count only nodes that reach the leader: a partitioned node reports all others as down.
       - alert: RaftdCriticalFinding
         expr: >-
           max by (cluster_id, code, subject) (raftd_finding{severity="critical"}
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: "{{ $labels.subject }}: {{ $labels.code }}. Run raftctl doctor on a member."
 
-      # A failover that has worked is no finding, but its cause may need a repair.
+      # A successful failover is not a finding, but its cause may still need to be fixed.
       - alert: RaftdServiceFailedOver
         expr: >-
           time() - max by (cluster_id, unit)
@@ -80,7 +80,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Over 5% of the requests to {{ $labels.node }} fail. Run raftctl top there."
+          summary: "Over 5% of requests to {{ $labels.node }} fail. Run raftctl top on that host."
 
       - alert: RaftdSlowCommits
         expr: >-
@@ -90,7 +90,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Writes at {{ $labels.node }} take over 0.5 s (p99). Run raftctl top there."
+          summary: "Writes on {{ $labels.node }} take over 0.5 s (p99). Run raftctl top there."
 
       - alert: RaftdEventLoopDelayed
         expr: >-
@@ -100,7 +100,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Timers of {{ $labels.node }} are over 0.25 s late (p99). Check CPU and swap."
+          summary: "Timers on {{ $labels.node }} fire over 0.25 s late (p99). Check CPU and swap."
 
       - alert: RaftdMetricsStale
         expr: time() - max by (cluster_id, node) (raftd_time_seconds) > 180
@@ -108,4 +108,4 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The metrics of {{ $labels.node }} are old. Run raftctl doctor there."
+          summary: "The metrics of {{ $labels.node }} are stale. Run raftctl doctor on that host."

@@ -63,7 +63,7 @@ class Health:
         with trio.move_on_after(timeout):
             reading = Reading(self._store, self._locks, caller, timeout)
             return await reading.workloads(failovers=failovers)
-        raise NoQuorum("its state could not be read in time")
+        raise NoQuorum("timed out reading the node's state")
 
     async def why_not_ready(
         self, *, caller: Caller = MONITOR, timeout: float = 1.0

@@ -112,7 +112,7 @@ CASES = [
         {"fence": FENCE_ON},
         Status.WAITS,
         "service-unfenced",
-        "without the fence",
+        "without the fencing",
     ),
     (
         {"conflicts": (("192.0.2.9", "02:00"),)},
@@ -122,7 +122,7 @@ CASES = [
         "02:00 also has",
     ),
     ({}, {"settings": "is not in use"}, Status.WAITS, "service-setup", "on n2: is not in use"),
-    (MASKED, {}, Status.WAITS, "service-setup", "could not start again"),
+    (MASKED, {}, Status.WAITS, "service-setup", "a restart would fail"),
     (
         {},
         MASKED,

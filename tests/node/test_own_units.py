@@ -35,8 +35,8 @@ def test_one_finding_has_the_reasons_of_all_hosts_whose_agent_is_enabled(root):
     note.write_text("1\nruns here since noon\n")
     (merged,) = ordered(units.merged(found + units.examine("a", 0)))
     assert (merged.code, merged.subject, merged.host) == ("agent-failed", "web.service", "a")
-    reasons = "on a: it exited with status 1; on b, c: it is masked"
-    assert merged.cause == f"its agent has failed {reasons}"
+    reasons = "on a: exited with status 1; on b, c: it is masked"
+    assert merged.cause == f"the agent has failed {reasons}"
 
 
 @pytest.mark.parametrize(("status", "age_s", "count"), [(6, 1, 0), (1, 1, 1), (1, 60, 0)])

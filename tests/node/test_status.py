@@ -41,7 +41,7 @@ async def test_a_new_member_that_is_refused_says_so(
         status = await new.status(timeout=1)
         assert status.members == ()
         assert (status.reason or "").startswith("n4 is refused by n")
-        assert "another node id" in (status.reason or "")
+        assert "a different node ID" in (status.reason or "")
         assert len(status.reason or "") <= LONGEST
 
 
@@ -54,10 +54,10 @@ async def test_a_clock_that_is_off_is_told_whoever_is_asked(
         cluster["n1"].clock_error = 0.4
         assert await _warnings(cluster, asked) == {}
         cluster["n2"].clock_error = 3600
-        told = "its clock is 3599.6 s ahead of the other members': check it with timedatectl"
+        told = "the clock is 3599.6 s ahead of the other members; check it with timedatectl"
         assert await _warnings(cluster, asked) == {"n2": (told,)}
         cluster["n2"].clock_error = -1
-        told = "its clock is 1.0 s behind the other members': check it with timedatectl"
+        told = "the clock is 1.0 s behind the other members; check it with timedatectl"
         assert await _warnings(cluster, asked) == {"n2": (told,)}
 
 

@@ -38,7 +38,7 @@ def findings(
     yield finding("replica-stale", name, cause, command, host, blocks=is_needed)
     for unit in users:
         if not units[unit].says_it_runs and not units[unit].is_held:
-            yield finding("service-down", unit, f"runs nowhere: {cause}", command, host)
+            yield finding("service-down", unit, f"the service is down: {cause}", command, host)
 
 
 def _add(name: str, disk: Disk, device: str = "DEVICE") -> str:
@@ -105,7 +105,9 @@ def _outage(name: str, disk: Disk) -> tuple[str, str, str | None]:
     cause += "".join(f"; the copy on {each} {disk.describe(each)}" for each in hosts)
     if any(disk.state(each) == disks.SYNCING for each in hosts):
         return f"{cause}. Wait for the resync", "raftctl disks", None
-    cause += ". Bring both hosts, their devices and the replication link back"
+    cause += ". Bring both hosts, their devices and the replication link back online"
     if usable := [host for host, report in disk.reports.items() if report.view.has_data]:
-        cause += f". If that is impossible, `{use}` on {' or '.join(usable)} accepts the data loss"
+        cause += (
+            f". If that is impossible, run `{use}` on {' or '.join(usable)} to accept the data loss"
+        )
     return cause, "raftctl disks", None

@@ -31,11 +31,11 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
     turn, members = workloads.turn, {each.name for each in status.members}
     if turn and turn.node in members and reboots.is_overdue(turn, now_ms):
         age = duration(now_ms - turn.since_ms)
-        cause = f"has had the turn to reboot for {age}, so no other host can"
+        cause = f"the host has held the reboot turn for {age}, so no other host can reboot"
         command, is_other = "journalctl -e -u raftd-reboot", turn.node != status.node
         yield finding("reboot-stuck", turn.node, cause, command, turn.node, blocks=is_other)
     for key in workloads.damaged:
-        cause, command = f"the value of {key} makes no sense", f"raftctl kv delete {quote(key)}"
+        cause, command = f"the value of {key} is invalid", f"raftctl kv delete {quote(key)}"
         if key == REBOOT:
             yield finding("reboot-stuck", CLUSTER, cause, command)
         else:
@@ -44,20 +44,21 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
 
 def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
     age, delete = duration(abs(now_ms - run.started_ms)), f"raftctl kv delete {quote(JOBS + job)}"
-    which = f"the run that began on {run.node} {age} ago"
+    which = f"the run that started on {run.node} {age} ago"
     if run.lost:
         cause = (
-            f"{which} has no end: {run.lost}; to repeat it, delete its record and start it again"
+            f"{which} has no recorded result: {run.lost}. To repeat the run, delete its record and"
+            " start the job again"
         )
         yield finding("job-lost", job, cause, delete)
     elif run.result not in {None, SUCCESS}:
         command = f"journalctl --since @{run.started_ms // 1000}"
         yield finding("job-failed", job, f"{which} failed: {run.result}", command, run.node)
     if jobs.is_overdue(run, now_ms):
-        cause = f"has not run for {age}; its period is {duration(run.every_ms)}"
+        cause = f"the job has not run for {age}; its period is {duration(run.every_ms)}"
         yield finding("job-overdue", job, cause, "systemctl list-timers --all")
     elif jobs.is_in_the_future(run, now_ms, run.every_ms):
-        cause = f"cannot run: its last run began {age} in the future, by a wrong clock"
+        cause = f"the job cannot run: a wrong clock puts its last start {age} in the future"
         yield finding("job-failed", job, cause, delete)
 
 

@@ -81,19 +81,21 @@ class _Words:
 
     def down(self, condition: Condition) -> Finding:
         if condition is Condition.ABANDONED:
-            forget = f"`raftctl units forget {self._name}` forgets it, if it is retired"
-            cause = f"runs nowhere: no host runs its agent. {forget}"
+            forget = f"If the service is retired, run `raftctl units forget {self._name}`"
+            cause = f"the service is down: no host runs its agent. {forget}"
             return finding("service-down", self._unit, cause, *self._missing_agent(set()))
         holder, *others = self._service.candidates
         if condition is Condition.HOST_GONE:
-            cause = f"is not known to run: {holder.node} has its lock, and does not answer"
+            cause = f"the service may be down: {holder.node} holds its lock but does not respond"
             if self._service.is_held:
                 force = f"`raftctl units resume --force {self._name}`"
-                cause += f". If that host is dead, power it off, and end the hold with {force}"
+                cause += f". If that host is dead, power it off and end maintenance mode: {force}"
             host = holder.node if any(m.name == holder.node for m in self._status.members) else None
             return finding("service-down", self._unit, cause, "raftctl doctor", host)
         if condition is Condition.LEFT_OVER:
-            cause = f"runs nowhere until the lease of an earlier agent on {holder.node} runs out"
+            cause = (
+                f"the service is down until the lease of a previous agent on {holder.node} expires"
+            )
             return finding("service-down", self._unit, cause, "raftctl units")
         if condition is Condition.OVERDUE:
             holder = holder._replace(state=self._changing())
@@ -101,17 +103,18 @@ class _Words:
         culprit = min(failed, key=lambda each: each.cannot_start, default=holder)
         if culprit.cannot_start and condition is Condition.OVERDUE:
             culprit = holder
-        cause = f"runs nowhere; {_states([holder, *others])}"
+        cause = f"the service is down; {_states([holder, *others])}"
         return finding("service-down", self._unit, cause, self._look_at(culprit), culprit.node)
 
     def held(self) -> Finding:
         node, command = self._holder.node, f"raftctl units resume {self._name}"
-        cause, is_here = f"is held on {node}, and does not fail over", node == self._status.node
+        cause = f"the service is in maintenance mode on {node} and will not fail over"
+        is_here = node == self._status.node
         return finding("service-held", self._unit, cause, command, blocks=is_here)
 
     def slow(self) -> Finding:
         node = self._holder.node
-        cause = f"does not serve; on {node}: {self._changing()}"
+        cause = f"the service is unavailable; on {node}: {self._changing()}"
         return finding("service-slow", self._unit, cause, "systemctl list-jobs", node)
 
     def ailing(self) -> Finding:
@@ -120,7 +123,8 @@ class _Words:
         is_failing_check = holder.status is Status.AILING
         if not is_failing_check:
             holder = holder._replace(state=self._service.report(holder).failure)
-        cause = _states([holder]) + (", and no standby can take over" if is_stuck else "")
+        cause = f"the service is unhealthy; {_states([holder])}"
+        cause += ", and no standby can take over" if is_stuck else ""
         found = finding("service-ailing", self._unit, cause, self._journal, holder.node)
         return replace(found, severity=CRITICAL) if is_stuck and is_failing_check else found
 
@@ -129,26 +133,28 @@ class _Words:
         why, (command, host) = "no other host runs its agent", self._missing_agent({node})
         if broken:
             why, command, host = _states(broken), self._look_at(broken[0]), broken[0].node
-            why += "; repair it there"
+            why += "; fix the problem there"
             if any(each.status is Status.BROKEN for each in broken):
                 why += f", then run `raftctl units reset-failed {self._name}`"
         if len(broken) < len(self._standbys):
             if broken:
-                yield finding("standby-broken", self._unit, why, command, host)
+                cause = f"a standby cannot take over; {why}"
+                yield finding("standby-broken", self._unit, cause, command, host)
         elif len(self._status.members) > 1:
-            cause, is_here = f"cannot fail over from {node}; {why}", node == self._status.node
+            cause = f"the service cannot fail over from {node}; {why}"
+            is_here = node == self._status.node
             yield finding("service-no-standby", self._unit, cause, command, host, blocks=is_here)
 
     def of_the_holder(self) -> Iterator[Finding]:
         node, report = self._holder.node, self._service.report(self._holder)
         if report.conflicts:
             others = "; ".join(f"the device {mac} also has {ip}" for ip, mac in report.conflicts)
-            cause = f"runs on {node}, but {others}"
+            cause = f"the service runs on {node}, but {others}"
             yield finding("address-conflict", self._unit, cause, "ip neighbour", node)
         if report.fence in {UNFENCED, FENCE_MISSING} and self._service.says_it_runs:
             cause = (
-                f"runs on {node} without the fence that its file asks for. That needs a working"
-                " raftd-fence@ service there, and a new start of the set"
+                f"the service runs on {node} without the fencing that its configuration requires."
+                " Make sure that a raftd-fence@ service works on that host, then restart the set"
             )
             yield finding("service-unfenced", self._unit, cause, _FENCES, node)
 
@@ -167,13 +173,16 @@ class _Words:
                 faults.setdefault(problem, []).append(each.node)
         if faults:
             listed = "; ".join(f"on {', '.join(nodes)}: {why}" for why, nodes in faults.items())
-            cause = f"could run on two hosts; {listed}. See containers.md in raftd's manual"
+            cause = (
+                f"the service could run on two hosts; {listed}. See containers.md in raftd's manual"
+            )
             command, host = f"systemctl cat {self._name}", next(iter(faults.values()))[0]
             yield finding("service-unprotected", self._unit, cause, command, host)
         elif old:
             cause = (
-                f"could run on two hosts, because the agent on {', '.join(old)} is older than 0.4"
-                " and does not kill the set's slice. Upgrade raftd there, then replace the agent"
+                f"the service could run on two hosts, because the agent on {', '.join(old)}"
+                " is older than 0.4 and does not kill the set's slice. Upgrade raftd there, then"
+                " reload the agent"
             )
             command = f"systemctl reload {self._agent}"
             yield finding("service-unprotected", self._unit, cause, command, old[0])
@@ -182,8 +191,9 @@ class _Words:
         for each in self._service.candidates:
             if units := self._service.report(each).foreign_disks:
                 cause = (
-                    f"uses a DRBD resource that raftd does not manage ({', '.join(units)}), so a"
-                    " failover can lose acknowledged writes. See disks.md in raftd's manual"
+                    "the service uses a DRBD resource that raftd does not manage"
+                    f" ({', '.join(units)}), so a failover can lose acknowledged writes. See"
+                    " disks.md in raftd's manual"
                 )
                 yield finding("replica-setup", self._unit, cause, "drbdadm dump all", each.node)
 
@@ -196,11 +206,11 @@ class _Words:
             if (differences := agents.differences(report(holder), report(each)))
         ]
         if differing:
-            cause = f"its set is not the same as on {holder.node}; {_states(differing)}"
+            cause = f"the set differs from the one on {holder.node}; {_states(differing)}"
             yield finding("standby-differs", self._unit, cause, show, differing[0].node)
         faults = [each._replace(state=report(each).settings) for each in (holder, *self._standbys)]
         if self._service.says_it_runs and report(holder).obstacles:
-            state = f"could not start again: {', '.join(report(holder).obstacles)}"
+            state = f"a restart would fail: {', '.join(report(holder).obstacles)}"
             faults.append(holder._replace(state=state))
         if faults := [each for each in faults if each.state]:
             yield finding("service-setup", self._unit, _states(faults), show, faults[0].node)

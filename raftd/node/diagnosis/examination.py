@@ -139,7 +139,7 @@ class Examination:
         if health.wrong_state:
             yield finding("state-diverged", name, health.wrong_state, "raftctl reseed", name)
         if health.problem and health.event == "disk-full":
-            cause = f"{health.problem}; the node goes on by itself when there is space"
+            cause = f"{health.problem}; the node resumes automatically when space is available"
             yield finding("disk-full", name, cause, host.show_space(self._core.disk.path), name)
         elif health.problem and health.event == "disk-slow":
             yield finding("disk-stalled", name, health.problem, _SHOW_DISKS, name)
@@ -152,13 +152,13 @@ class Examination:
             yield finding(code, name, cause, f"journalctl -e -u raftd@{name}", name)
         if slow := self._core.health.slow_saves(SLOW_WINDOW_S):
             cause = (
-                f"writes to its log took up to {duration(int(max(slow) * 1000))} lately: stop what"
-                " else keeps the disk busy, or use a faster one"
+                f"recent log writes took up to {duration(int(max(slow) * 1000))}; reduce other load"
+                " on the disk, or use a faster disk"
             )
             yield finding("disk-slow", name, cause, _SHOW_DISKS, name)
         if (backoff := self._core.health.backoff).is_active:
             left = duration(int((backoff.until - trio.current_time()) * 1000))
-            cause = f"avoids leadership for another {left}, because {backoff.cause}"
+            cause = f"the node avoids leadership for another {left}, because {backoff.cause}"
             yield finding("leader-degraded", name, cause, "raftctl explain")
         if (count := self._elections(ELECTIONS_WINDOW_S)) >= ELECTIONS:
             cause = f"{count} unplanned elections in the last {ELECTIONS_WINDOW_S / 60:.0f} min"
@@ -189,14 +189,14 @@ class Examination:
         """Add a finding to `lags` if the member has been behind for too long. If this node has not
         observed the member for that long, the age of the entry after `index` decides."""
         state = self._core.state
-        cause = f"has not {verb} entries {index + 1} to {state.commit_index}"
+        cause = f"the node has not {verb} entries {index + 1} to {state.commit_index}"
 
         def behind(more: str) -> Finding:
             command = f"journalctl -e -u raftd@{name}"
             return finding("follower-behind", name, cause + more, command, name)
 
         if index + 1 < state.log.first_index:
-            lags.certain.append(behind(", and needs a snapshot"))
+            lags.certain.append(behind(" and needs a snapshot"))
             return
         with suppress(StorageError, OSError):  # a status request must not crash the node
             for entry in await self._log.entries(index + 1, 1):

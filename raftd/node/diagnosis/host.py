@@ -60,7 +60,10 @@ def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
 def _space(name: str, directory: Path, used_bytes: int) -> Iterator[Finding]:
     free, wanted, total = measure_space(directory, used_bytes)
     if total and free < wanted:
-        cause = f"its disk has {size(free)} of {size(total)} left: keep {size(wanted)} free"
+        cause = (
+            f"the disk has only {size(free)} of {size(total)} left; keep at least {size(wanted)}"
+            " free"
+        )
         yield finding("disk-low", name, cause, show_space(directory), name)
 
 
@@ -68,10 +71,10 @@ def _backups(name: str, now: float) -> Iterator[Finding]:
     unit, directory = f"raftd-backup@{name}", ROOT / "var/backups/raftd" / name
     with suppress(FileNotFoundError):
         age_s = now - (directory / ".failed").stat().st_mtime
-        cause = f"its last backup failed {duration(int(age_s * 1000))} ago"
+        cause = f"the last backup failed {duration(int(age_s * 1000))} ago"
         yield finding("backup-failed", name, cause, f"journalctl -e -u {unit}", name)
     for stale in sorted(directory.glob("*Z.stale.db"))[-1:]:
-        cause = f"its last backup, {stale.name}, may lack acknowledged writes"
+        cause = f"the last backup, {stale.name}, may be missing acknowledged writes"
         yield finding("backup-stale", name, cause, f"systemctl start {unit}", name)
     enabled = _timer(name).lstat().st_mtime
     newest = max((each.stat().st_mtime for each in directory.glob("*Z.db")), default=0.0)
@@ -82,5 +85,5 @@ def _backups(name: str, now: float) -> Iterator[Finding]:
         is_old = now - max(newest, enabled) > BACKUP_AGE_S
     if is_old:
         age = duration(int((now - (newest or enabled)) * 1000))
-        cause = f"its backup timer has saved no current backup for {age}"
+        cause = f"the backup timer has not saved an up-to-date backup for {age}"
         yield finding("backup-old", name, cause, f"systemctl start {unit}", name)

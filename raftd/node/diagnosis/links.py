@@ -35,23 +35,24 @@ def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
         return None
     host = quote(place.host)
     if troubles.is_unresolved(trouble):
-        return Remedy(f"correct DNS or /etc/hosts on {source}", f"getent hosts {host}", source)
+        return Remedy(f"fix DNS or /etc/hosts on {source}", f"getent hosts {host}", source)
     if ip := troubles.origin_in(trouble):
         moved = quote(str(msgspec.structs.replace(place, host=ip)))
         command = f"raftctl members set-address {member.name} {moved}"
-        return Remedy("if it has moved there, tell the cluster", command, None)
+        return Remedy(f"if {member.name} has moved there, update its address", command, None)
     if troubles.loses_large(trouble):
         return Remedy("compare the MTUs along the path", f"ping -c 3 -s 8000 {host}", source)
     return None
 
 
 def link_down(source: str, member: MemberStatus, trouble: str, although: str) -> Finding:
-    """`trouble` is empty if `source` only knows that its calls get no answer."""
-    why = trouble.removeprefix(f"{member.address}: ") or "its calls get no answer"
+    """Return the finding that `source` cannot reach `member`. `although` is the evidence that the
+    member is running. `trouble` is empty if `source` only knows that it gets no response."""
+    why = trouble.removeprefix(f"{member.address}: ") or "requests get no response"
     if (known := remedy(source, member, trouble)) is not None:
-        cause = f"{source} cannot use its address {member.address}: {why}; {known.advice}"
+        cause = f"{source} cannot reach {member.name} at {member.address}: {why}; {known.advice}"
         return finding("link-down", member.name, cause, known.command, known.on)
-    cause = f"{source} cannot reach it at {member.address}, although {although}: {why}"
+    cause = f"{source} cannot reach {member.name} at {member.address}, although {although}: {why}"
     place = _on_network(member)
     command = f"ping -c 3 {quote(place.host)}" if place else f"journalctl -e -u raftd@{source}"
     return finding("link-down", member.name, cause, command, source)
@@ -64,8 +65,9 @@ def too_large(vitals: Mapping[str, Vitals]) -> Iterator[Finding]:
             for limited in (name, leader):
                 if limited in vitals and size > (limit := _message_bytes(vitals[limited], size)):
                     cause = (
-                        f"its next entry has {size} bytes, and is too large for {limited}, whose"
-                        f" messages have at most {limit}: raise {_ENTRY} there, and restart it"
+                        f"the next log entry ({size} bytes) is too large for {limited}, whose"
+                        f" message limit is {limit} bytes; raise {_ENTRY} on {limited} and restart"
+                        " that node"
                     )
                     command = f"editor /etc/raftd/{limited}.toml"
                     yield finding("member-problem", name, cause, command, limited)

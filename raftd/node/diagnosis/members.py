@@ -36,11 +36,11 @@ def wrong_clocks(reports: Mapping[str, NodeReport]) -> dict[str, str]:
     if 2 * len(wrong) >= len(reports):
         return {
             CLUSTER: f"the clocks of {', '.join(sorted(reports))} differ by up to"
-            f" {_spread_ms(reports) / 1000:.1f} s: check each with timedatectl"
+            f" {_spread_ms(reports) / 1000:.1f} s; check each host with timedatectl"
         }
     return {
-        name: f"its clock is {abs(ms) / 1000:.1f} s {'ahead of' if ms > 0 else 'behind'} the other"
-        " members': check it with timedatectl"
+        name: f"the clock is {abs(ms) / 1000:.1f} s {'ahead of' if ms > 0 else 'behind'} the other"
+        " members; check it with timedatectl"
         for name, ms in wrong.items()
     }
 
@@ -104,7 +104,7 @@ class Diagnosis:
         working = [m for m in status.members if m.voter and m.reachable and not m.problem]
         leader_works = self._leader is not None and self._leader.has_quorum
         if leader_works and self._reports[status.node].leader is None:
-            cause = f"cannot serve clients: it does not hear from the leader, {status.leader}"
+            cause = f"cannot serve clients: no contact with the leader, {status.leader}"
             yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
         if status.writable:
             yield from self._tolerance([each.name for each in working])
@@ -129,7 +129,9 @@ class Diagnosis:
             if (known := links.remedy(asked, member, trouble)) is not None:
                 cause = f"{reason}. {member.name} at {trouble}; {known.advice}"
                 return finding("no-quorum", CLUSTER, cause, known.command, known.on)
-        cause = f"{reason}. If the others run, a network partition has isolated {asked}"
+        cause = (
+            f"{reason}. If the other nodes are running, a network partition has isolated {asked}"
+        )
         return finding("no-quorum", CLUSTER, cause, "ip route", asked)
 
     def _trouble(self, source: str, member: MemberStatus) -> str:
@@ -145,7 +147,7 @@ class Diagnosis:
         status = self._status
         left = [name for name in working if self._answered_ms.get(name, 0) <= self._silence_ms]
         if len(left) < status.voters and status.failures_tolerated <= len(working) - len(left):
-            cause = f"one more failure stops it: a quorum needs {', '.join(left)}"
+            cause = f"one more failure will stop the cluster: a quorum needs {', '.join(left)}"
             yield finding(
                 "no-tolerance", CLUSTER, cause, "raftctl status", blocks=status.node in left
             )
@@ -175,22 +177,24 @@ class Diagnosis:
         leader = self._status.leader or ""
         unanswered_ms = self._answered_ms.get(name, 0) - self._moment_ms
         if heard.get(leader, self._silence_ms) < min(unanswered_ms, self._silence_ms):
-            return self._link(leader, member, f"its messages reach {leader} (a one-way partition)")
+            return self._link(
+                leader, member, f"messages from {name} reach {leader} (a one-way partition)"
+            )
         for witness in sorted(heard, key=lambda each: each != asked):
             if heard[witness] < self._moment_ms:
                 kind = "one-way" if witness == asked else "partial"
                 return self._link(
-                    asked, member, f"its messages reach {witness} (a {kind} partition)"
+                    asked, member, f"messages from {name} reach {witness} (a {kind} partition)"
                 )
         if loses_large(self._trouble(leader, member)) and heard.get(leader, 0) < _LATELY_MS:
-            return self._link(leader, member, "it runs")
+            return self._link(leader, member, f"{name} is running")
         calls = min(heard.values(), default=self._silence_ms) < self._silence_ms
         if calls and origin_in(self._trouble(asked, member)):
-            return self._link(asked, member, "it runs")
-        cause = "does not answer"
+            return self._link(asked, member, f"{name} is running")
+        cause = "the node does not respond"
         if heard:
-            cause += f", last heard {duration(min(heard.values()))} ago"
-        why = member.problem or "the network drops its packets, or its host or process hangs"
+            cause += f" (last contact {duration(min(heard.values()))} ago)"
+        why = member.problem or "the network is dropping packets, or the host or process is hung"
         if is_unresolved(why) and (known := links.remedy(asked, member, why)):
             cause += f": {why}; {known.advice}"
             return finding("member-down", name, cause, known.command, known.on)
@@ -204,7 +208,9 @@ class Diagnosis:
             failing.insert(0, self._leader.name)
         for other in failing:
             if name == asked:
-                yield self._link(other, member, f"its messages reach {other} (a one-way partition)")
+                yield self._link(
+                    other, member, f"messages from {name} reach {other} (a one-way partition)"
+                )
             elif other != asked or loses_large(self._trouble(other, member)):
                 yield self._link(other, member, f"{asked} can (a partial partition)")
 
@@ -216,14 +222,17 @@ class Diagnosis:
             )
         if versions := _variety({name: each.version for name, each in reports.items()}):
             oldest = min(reports.values(), key=lambda each: _numbers(each.version)).name
-            cause = f"raftd is {versions}: upgrade and restart the older nodes"
+            cause = f"the raftd version is {versions}; upgrade and restart the older nodes"
             yield finding("versions-mixed", CLUSTER, cause, "apt policy raftd", oldest)
         asked = self._status.node
         for key in self._vitals[asked].limits:
             values = {name: v.limits[key] for name, v in self._vitals.items() if key in v.limits}
             if variety := _variety(values):
                 odd = min(sorted(values), key=lambda name: [*values.values()].count(values[name]))
-                cause = f"is {variety}: set one value, and restart the nodes that change"
+                cause = (
+                    f"the setting is {variety}; set the same value on all nodes, and restart the"
+                    " nodes that you change"
+                )
                 yield finding("limits-mixed", key, cause, f"editor /etc/raftd/{odd}.toml", odd)
 
 

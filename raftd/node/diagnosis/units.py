@@ -51,7 +51,7 @@ def merged(findings: Sequence[Finding]) -> list[Finding]:
     def combined(first: Finding) -> Finding:
         causes = hosts[first.subject]
         parts = [f"on {', '.join(nodes)}: {cause}" for cause, nodes in causes.items()]
-        cause, host = f"its agent has failed {'; '.join(parts)}", min(min(causes.values()))
+        cause, host = f"the agent has failed {'; '.join(parts)}", min(min(causes.values()))
         return msgspec.structs.replace(first, cause=cause, host=host)
 
     return [combined(each) if each.code == "agent-failed" else each for each in findings]
@@ -71,7 +71,7 @@ def _failed_agents(name: str, now: float) -> Iterator[Finding]:
             continue
         if _invocation(agent) and not crashes:
             continue
-        reason = text if text and status in _REFUSALS else f"it exited with status {status}"
+        reason = text if text and status in _REFUSALS else f"exited with status {status}"
         unit = agent.removeprefix(_AGENT).removesuffix(".service")
         unit += "" if unit.endswith((".service", ".target")) else ".service"
         command = f"systemctl status {quote(agent)}"
@@ -90,13 +90,13 @@ def _outdated(name: str) -> Iterator[Finding]:
     units = [link.name for link in links if str(link.readlink()) == _invocation(link.name)]
     if not units:
         return
-    cause = f"old libraries are still in use by {', '.join(units)}"
+    cause = f"outdated libraries are still in use by {', '.join(units)}"
     fences = [each for each in units if each.startswith("raftd-fence@")]
     if all(each.startswith("raftd@") for each in units):
         yield finding("restart-pending", name, cause, "raftctl restart", name)
         return
     steps = ["raftctl drain", *(f"systemctl restart {quote(each)}" for each in fences)]
-    cause += ". To replace them, move the services off this host when that is convenient"
+    cause += ". To load the new ones, move the services off this host at a convenient time"
     yield finding("restart-pending", name, cause, " && ".join([*steps, "raftctl undrain"]), name)
 
 
