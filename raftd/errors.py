@@ -1,6 +1,7 @@
-"""Why a call to the cluster has failed. The message is a sentence for the person who asked.
+"""The exceptions that calls to the cluster raise, and their error codes.
 
-Programs, and the tables that translate a failure for a protocol, use its `code` and never its text.
+The message of an exception is for people. Programs, and the tables that translate an error for a
+protocol, use its `code` and never its text.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ EXPIRED = "it has expired, because its node did not reach a majority in time"
 
 
 class Code(StrEnum):
-    """A code keeps its name and meaning in all releases. docs/api.md explains each."""
+    """Error codes. Their names and meanings never change. docs/api.md explains each code."""
 
     FAILED = "failed"
     NO_QUORUM = "no-quorum"
@@ -42,37 +43,37 @@ class Code(StrEnum):
 
 
 class CallFailed(Exception):
-    """The call had no effect, unless the class says otherwise."""
+    """The base class of all call errors. The call had no effect, unless a subclass says so."""
 
     code: str = Code.FAILED
 
     def __init__(self, *args: object, code: str | None = None) -> None:
-        """`code` is more specific than that of the class."""
+        """`code` overrides the code of the class with a more specific one."""
         super().__init__(*args)
         if code is not None:
             self.code = code
 
 
 class NoQuorum(CallFailed):
-    """There was no leader, or no majority, in the time for the call. The call had no effect."""
+    """No leader or no quorum was available before the timeout. The call had no effect."""
 
     code = Code.NO_QUORUM
 
 
 class OutcomeUnknown(CallFailed):
-    """The command may have been applied, or may still be. The text says why nobody knows."""
+    """The command may have been applied, or may be applied later. The message explains why."""
 
     code = Code.OUTCOME_UNKNOWN
 
 
 class Busy(CallFailed):
-    """A queue is full. The call had no effect, and may be tried again a little later."""
+    """A queue is full. The call had no effect and can be retried after a short delay."""
 
     code = Code.BUSY
 
 
 class TooLarge(CallFailed):
-    """The command is larger than an entry may be."""
+    """The command exceeds the maximum size of a log entry."""
 
     code = Code.TOO_LARGE
 
@@ -83,7 +84,7 @@ class TooLarge(CallFailed):
 
 
 class Invalid(CallFailed):
-    """The command is invalid, whatever the store contains."""
+    """The command is invalid, regardless of the contents of the store."""
 
     code = Code.INVALID
 
@@ -99,7 +100,7 @@ class Trimmed(CallFailed):
 
 
 class LeaseLost(CallFailed):
-    """The lease has ended, was revoked, or was closed: nobody may rely on it any more."""
+    """The lease has expired, was revoked or was closed. Its holder must stop relying on it."""
 
     code = Code.LEASE_LOST
 
@@ -116,7 +117,7 @@ class Refused(CallFailed):
 
 
 class NotPermitted(CallFailed):
-    """Another user has to do this."""
+    """The caller does not have permission for this call."""
 
     code = Code.NOT_PERMITTED
 

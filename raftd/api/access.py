@@ -1,4 +1,4 @@
-"""Who may do what. Each call of raftd.api has a `Caller`, and passes it to a `check` function here.
+"""Access control. Each call of raftd.api passes its `Caller` to a `check` function here.
 
                                        administrator   other local user   remote client
     see the status; use own leases          yes              yes              yes
@@ -43,16 +43,17 @@ PREFIX = intervals.HIDDEN
 
 
 class Caller(msgspec.Struct, frozen=True, dict=True):
-    """A local user, or the remote `client`. `process` gives no rights: the processes of a user
-    take turns."""
+    """A local user, or the remote client named `client`."""
 
     uid: int
     client: str = ""
     process: int = 0
+    """Grants no rights. It is only used to schedule the processes of one user fairly."""
     rights: Rights | None = None
+    """The prefixes to which a remote client is restricted, or None if it is unrestricted."""
     entry_revision: int = 0
     """The revision of the client's entry that gave it these rights, or 0 without an entry. From
-    feature level 4 on, its writes and keep-alives are refused once the entry has another one."""
+    feature level 4 on, its writes and keep-alives are refused once the entry has changed."""
 
     @classmethod
     def remote(
@@ -68,7 +69,7 @@ class Caller(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def reader(self) -> Reader:
-        """Where its queries wait for a thread."""
+        """The queue in which this caller's queries wait for a thread."""
         lane = Lane.NODE if self is DAEMON else Lane.CLIENTS
         return Reader(lane, Owner(self.client or self.uid, self.process))
 
@@ -95,7 +96,8 @@ _FOR_LOCAL_USERS = (Action.INSPECT, Action.ADMINISTER)
 
 
 def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = False) -> None:
-    """Raises NotPermitted. READ and WRITE are about `key`, or all keys that start with it."""
+    """Raise NotPermitted unless `caller` may perform `action`. READ and WRITE apply to `key`, or
+    with `prefix` to all keys that start with it."""
     if caller.is_administrator:
         return
     if key.startswith(PREFIX) or (prefix and PREFIX.startswith(key)):
@@ -112,7 +114,8 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
 
 
 def check_interval(caller: Caller, action: Action, key: bytes, end: bytes) -> None:
-    """Raises NotPermitted. No interval has keys under raftd/, so only `rights` can forbid one."""
+    """Raise NotPermitted unless the caller's `rights` cover the interval. No other rule applies,
+    because intervals never include keys under raftd/."""
     rights = caller.rights
     if rights is None:
         return
@@ -124,7 +127,8 @@ def check_interval(caller: Caller, action: Action, key: bytes, end: bytes) -> No
 
 
 def _denial(caller: Caller, what: str) -> CallFailed:
-    """Clients take a denial as final, so a node with an old list sends them to another."""
+    """Return the error for a denied call. Clients treat a denial as final, so a node whose client
+    list may be outdated reports that it is unavailable instead."""
     if caller.rights is not None and not caller.rights.is_current:
         return Refused("this node has not caught up since its start", code=Code.UNAVAILABLE)
     return NotPermitted(f'the client "{caller.client}" may not {what}: see `raftctl clients`')
@@ -154,7 +158,7 @@ def _check_txn(caller: Caller, txn: commands.Txn) -> None:
 
 
 def check_command(caller: Caller, command: BaseCommand) -> None:
-    """Raises NotPermitted. Both branches of a transaction count."""
+    """Raise NotPermitted unless `caller` may run `command`, including both branches of a txn."""
     match command:
         case commands.Put() | commands.Delete():
             check(caller, Action.WRITE, command.key)
@@ -181,7 +185,7 @@ def _check_keys(caller: Caller, keys: tuple[bytes, ...]) -> None:
 
 
 def check_query(caller: Caller, query: Query) -> None:
-    """Raises NotPermitted."""
+    """Raise NotPermitted unless `caller` may run `query`. Local users may run any query."""
     if not caller.client:
         return
     match query:
@@ -205,27 +209,29 @@ def check_query(caller: Caller, query: Query) -> None:
 
 
 def may_use(caller: Caller, lease: Lease) -> bool:
-    """As in etcd, remote clients with all rights share their leases: they have one uid."""
+    """Return whether `caller` may use the lease. As in etcd, unrestricted remote clients share
+    their leases, because they all have the same uid."""
     if caller.rights is not None and lease.client != caller.client:
         return lease.client == IMPORTED and bool(caller.rights.write)
     return caller.is_administrator or (lease.uid == caller.uid and not lease.privileged)
 
 
 def limits_for(caller: Caller, command: BaseCommand) -> tuple[bytes, ...] | None:
-    """`OnBehalf.limits` for this command."""
+    """Return the value of `OnBehalf.limits` for this command."""
     if caller.rights is None:
         return None
     return caller.rights.write if isinstance(command, commands.LeaseRevoke) else ()
 
 
 def check_owner(caller: Caller, lease: Lease) -> None:
-    """Raises Refused unless `caller` may keep the lease alive, revoke it, or resume its session."""
+    """Raise Refused unless `caller` may keep the lease alive, revoke it, or resume its session."""
     if not may_use(caller, lease):
         raise Refused(f"lease {lease.id} belongs to another user", code=Code.NOT_OWNER)
 
 
 def check_close(caller: Caller, lease: Lease) -> None:
-    """Raises NotPermitted, Refused. To close a lease may stop a command of its user."""
+    """Raise NotPermitted or Refused unless `caller` may close the lease. Closing a lease can stop a
+    command that its owner is running."""
     if caller.is_administrator:
         return
     if caller.client:

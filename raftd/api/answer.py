@@ -1,4 +1,4 @@
-"""What a call on the cluster returns at once: an `Answer` that has its value later."""
+"""`Answer`: the pending result that a call on the cluster returns immediately."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ T = TypeVar("T")
 
 
 class Answer(msgspec.Struct, Generic[T], frozen=True, eq=False):
-    """Await it: that returns the value, or raises what the call failed with.
+    """The pending result of a call. Awaiting it returns the value or raises the call's error.
 
-    A server with thousands of calls uses `promise` and `decode` instead, which take no task:
-    `decode` makes the value of what the promise brings, or raises CallFailed.
+    A server with thousands of calls uses `promise` and `decode` instead, which need no task.
+    `decode` converts the result of the promise into the value, or raises CallFailed.
     """
 
     promise: Promise[Any]

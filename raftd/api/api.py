@@ -1,7 +1,7 @@
-"""`Api`: the only way from a protocol to the node. The daemon builds one for all its listeners.
+"""`Api` is the only path from a protocol to the node. All listeners of a daemon share one.
 
-Each call names its `Caller` (access.py), has its numbers and sizes checked (limits.py), and fails
-with an exception of raftd.errors, which has a code. A listener has its own `Budget` (budget.py).
+Each call identifies its `Caller` (access.py), has its numbers and sizes checked (limits.py), and
+fails with an exception from raftd.errors. Each listener has its own `Budget` (budget.py).
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ from raftd.node.node import Node
 
 
 class Api:
-    """`reload` reads log levels and certificates again. `urls` are those of the etcd port."""
+    """The parts of the API. `reload` reloads log levels and certificates. `urls` are the client
+    URLs of the etcd port."""
 
     def __init__(
         self,

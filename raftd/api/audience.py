@@ -1,7 +1,7 @@
-"""Who watches which keys: `Audience.pass_on` gives each watcher its part of new changes.
+"""An index of watchers by key. `Audience.pass_on` delivers new changes to the matching watchers.
 
-Watchers are found by a key or a prefix. One of an interval is listed under the prefix that all its
-keys have, with its `Scope`. Those with the same scope share the work.
+Watchers are indexed by key or prefix. The watcher of an interval is indexed by the common prefix of
+the interval, together with its `Scope`. Watchers with the same scope share the work.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ if TYPE_CHECKING:
     from raftd.api.watches import Watch
 
 MAX_PASSED_BYTES = 512 << 10
-"""Of changes that are encoded in one turn of the event loop. Further watchers are only woken."""
+"""The most bytes of changes to encode in one turn of the event loop. Any remaining watchers are
+only woken, and read the changes themselves."""
 
 Watched = tuple[bytes, bool]
-"""A key, or, if True, all keys that start with it."""
+"""A key, and whether it is a prefix."""
 
 
 class Audience:
@@ -51,11 +52,11 @@ class Audience:
             del self._watches[watch.watched]
 
     def scopes(self, keys: Iterable[bytes]) -> list[Scope | None]:
-        """Of the watchers that see some of these keys."""
+        """Return the scopes of the watchers that see any of these keys."""
         return [scope for scope, _, _ in self._groups(sorted(keys))]
 
     def pass_on(self, found: Followed) -> bool:
-        """Returns whether anybody watches these keys."""
+        """Deliver the changes to their watchers. Return whether there were any watchers."""
         events = found.events
         order = sorted(range(len(events)), key=lambda place: events[place].key)
         sizes = [0, *accumulate(size_of(events[place]) for place in order)]
@@ -76,14 +77,14 @@ class Audience:
     def _groups(
         self, keys: list[bytes]
     ) -> Iterator[tuple[Scope | None, Iterable[Watch], list[tuple[int, int]]]]:
-        """Watchers that see the same slices of these sorted keys."""
+        """Yield each group of watchers that see the same slices of these sorted keys."""
         for watched, run in self._who_watch(keys).items():
             for scope, watches in self._watches[watched].items():
                 if runs := [run] if scope is None else intervals.runs(keys, scope.key, scope.end):
                     yield scope, watches, runs
 
     def _who_watch(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
-        """What has watchers and includes some of these sorted keys, with their start and end."""
+        """Map each watched key or prefix to the slice of these sorted keys that it matches."""
         lengths = {len(key) for key, prefix in self._watches if prefix}
         candidates: Iterable[Watched] = self._watches
         if len(keys) * (len(lengths) + 1) < len(self._watches):

@@ -1,7 +1,8 @@
-"""What the clients of one listener share: `Budget`. A flood on one leaves the others alone.
+"""`Budget`: the resources of one listener. A flood on one listener does not affect the others.
 
-At the limit of connections, a new connection replaces one of the process that has the most, of the
-user who has the most: the oldest that is idle. A new connection of that process itself is refused.
+At the connection limit, a new connection evicts another. The victim is the oldest connection,
+preferably an idle one, of the process with the most connections among those of the user with the
+most. A new connection from that same process is refused.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Budget(Generic[T]):
         self.memory = Memory(limits.memory_bytes)
         self.poller = Poller(scheduler)
         self.connections: dict[T, None] = {}
-        """The oldest come first."""
+        """An ordered set, oldest first."""
         self._of_user: Counter[int | str] = Counter()
         self.of_process: Counter[Owner] = Counter()
 
@@ -49,7 +50,7 @@ class Budget(Generic[T]):
             self._count(connection.owner, -1)
 
     def to_replace(self, newcomer: Owner) -> T | None:
-        """The connection to close for `newcomer`, or None if that has the most itself."""
+        """Return the connection to close for `newcomer`, or None if the newcomer has the most."""
         self._count(newcomer, 1)
         most = max(self.of_process, key=self._share)
         has_fewer = self._share(most) > self._share(newcomer)

@@ -1,4 +1,4 @@
-"""What the store has about remote clients and the ports for them. The values are JSON objects.
+"""The stored records of remote clients and of the etcd ports. The values are JSON objects.
 
     raftd/clients/NAME      a `Client`
     raftd/etcd/ports/NODE   a `Port`, which that node writes
@@ -20,14 +20,15 @@ from raftd.workloads import keys
 CLIENTS, PORTS = keys.CLIENTS.encode(), keys.ETCD_PORTS.encode()
 MAX_NAME = 64  # of a common name: RFC 5280, appendix A
 UNNAMED, PLAINTEXT = "unnamed", "plaintext@"
-"""The name of a client whose certificate has none, and how that of a client without TLS begins."""
+"""The name of a client whose certificate has no name, and the name prefix of one without TLS."""
 
 
 class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Without `certificates` or a `password`, it shows a certificate with its name from the
-    administrator's own CA. `common_name` lets it do that beside a password.
+    """The credentials and rights of a remote client.
 
-    `password` is a hash. raftd 0.2 gives no rights to a client with a field that it does not know.
+    A client with neither `certificates` nor a `password` authenticates with a certificate from the
+    administrator's own CA that has the client's name. `common_name` allows that in addition to a
+    password. `password` is a hash. raftd 0.2 gives no rights to a client with an unknown field.
     """
 
     certificates: tuple[bytes, ...] = ()
@@ -43,29 +44,31 @@ class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
     @property
     def stamp(self) -> str:
-        """It changes whenever the password is set, because of the salt. Empty without one."""
+        """A fingerprint of the password hash, or "" without a password. Because of the salt, it
+        changes whenever the password is set."""
         return self.password and hashlib.sha256(self.password.encode()).hexdigest()[:32]
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
 
     def rights(self, *, is_current: bool = True) -> Rights | None:
-        """None if it is not limited."""
+        """Return the client's rights, or None if it is unrestricted."""
         read, write = sorted({*self.read, *self.write}), sorted(self.write)
         return None if self.all else Rights(tuple(read), tuple(write), is_current)
 
 
 class Port(msgspec.Struct, frozen=True):
-    """`member` is the node's id (endpoints.py), so what an earlier member has left does not count.
-    `authority` (PEM) signs the port's certificate, if the node makes that itself. `plaintext` are
-    its URLs that give everybody all rights. `needs_certificate` is false if it lets in clients
-    that have only a password."""
+    """What a node publishes about its etcd port."""
 
     member: int
+    """The node's ID (endpoints.py), so that a record left by a former member is ignored."""
     authority: str = ""
+    """The CA (PEM) that signs the port's certificate, if the node generates that itself."""
     plaintext: tuple[str, ...] = ()
+    """The port's URLs on which every client has all rights."""
     has_ca_file: bool = False
     needs_certificate: bool = True
+    """False if the port admits clients that have only a password."""
 
 
 def is_name(name: str) -> bool:
@@ -74,7 +77,8 @@ def is_name(name: str) -> bool:
 
 
 def clients_in(rows: Iterable[tuple[bytes, bytes]]) -> dict[str, Client]:
-    """An administrator can put anything into these keys. What is not valid gives no rights."""
+    """Decode the client entries. An administrator can store anything in these keys, so an invalid
+    entry becomes a client without rights."""
     found = {}
     for key, value in rows:
         name = key.removeprefix(CLIENTS).decode(errors="surrogateescape")

@@ -1,4 +1,4 @@
-"""Changes, reads and follows the list of remote clients (client_list.py): `Clients`."""
+"""`Clients` changes, reads and follows the list of remote clients (client_list.py)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from raftd.state_machine.kv.queries import Item
 
 MAX_CLIENT_BYTES = 32 << 10
 PAUSE = 0.05
-"""Seconds between looks at the list while entries are applied. A watch would slow each write."""
+"""Seconds between polls of the list while entries are applied. A watch would slow every write."""
 _CLIENTS_PER_PAUSE = 100
 _RETRY_INTERVAL = 0.2
 _PATIENCE = 2.0
@@ -51,7 +51,7 @@ class Clients:
 
     @cached_property
     def logins(self) -> Logins:
-        """Only the etcd port needs them."""
+        """Created on first use, because only the etcd port needs logins."""
         return Logins(self._node, self._store)
 
     async def add(
@@ -63,9 +63,11 @@ class Clients:
         caller: Caller,
         timeout: float,
     ) -> tuple[Client, bool, list[str]]:
-        """Replace the rights of `name`, and its certificates if `client` has any. A `password`
-        replaces its password, "" removes it, and with either it may keep its rights. Returns what
-        is stored, whether the name was listed before, and warnings."""
+        """Add a client, or replace its rights, and its certificates if `client` has any.
+
+        A `password` replaces the current one, and "" removes it. In both cases, a `client` without
+        rights keeps the existing rights. Returns the stored entry, whether the name already
+        existed, and warnings."""
         check(caller, Action.ADMINISTER)
         _validate_name(name)
         deadline, key = trio.current_time() + timeout, entry_key(name)
@@ -81,7 +83,7 @@ class Clients:
         warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
         stored, value = rows.get(key), client.encode()
         revision = stored.modified if stored else 0
-        # To write the same entry again would fail the client's writes that are under way.
+        # Rewriting an unchanged entry would fail the client's writes that are in progress.
         if stored is None or stored.value != value:
             txn = Txn((Compare(key, "modified", "=", revision),), (Put(key, value),))
             left = max(0.0, deadline - trio.current_time())
@@ -116,7 +118,7 @@ class Clients:
             raise Refused(f"this certificate is from the members' CA; {remedy}")
 
     async def remove(self, name: str, *, caller: Caller, timeout: float) -> tuple[bool, list[str]]:
-        """Returns whether it was listed, and warnings."""
+        """Remove a client. Returns whether it existed, and warnings."""
         check(caller, Action.ADMINISTER)
         deadline = trio.current_time() + timeout
         done = await self._store.delete(entry_key(name), caller=caller, timeout=timeout)
@@ -133,7 +135,7 @@ class Clients:
         return _clients_in(await self._rows(CLIENTS, stale=stale, timeout=timeout))
 
     async def authorities(self, *, caller: Caller, timeout: float) -> dict[str, str]:
-        """For each member, what signs the certificate of its port (PEM), or "" if it has none."""
+        """Return the CA (PEM) that signs each member's port certificate, or "" if there is none."""
         check(caller, Action.INSPECT)
         until = trio.current_time() + min(_PATIENCE, timeout / 2)
         ports = await self._ports(stale=False, timeout=timeout)
@@ -165,7 +167,7 @@ class Clients:
     # ---- for this node's port
 
     def warn_with(self, warnings: Callable[[], dict[str, str | None]]) -> None:
-        """`warnings` returns causes by the code of their finding, whenever somebody asks."""
+        """Register a function that is called for each status and returns causes by finding code."""
         self._node.warnings.append(warnings)
 
     async def follow(
@@ -174,8 +176,10 @@ class Clients:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Until cancelled, `tell` the list that this node has applied, the revision of each entry,
-        and whether the node has caught up since its start. This needs no quorum."""
+        """Call `tell` whenever the client list changes, until cancelled. This needs no quorum.
+
+        `tell` receives the list that this node has applied, the revision of each entry, and whether
+        the node has caught up since it started."""
         caught_up, told = trio.Event(), None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._catch_up, caught_up)
@@ -219,12 +223,12 @@ def _clients_in(rows: dict[bytes, Item]) -> dict[str, Client]:
 
 
 async def _let_ports_look(deadline: float) -> None:
-    """So a script's next command finds the change in force, on each node that keeps up."""
+    """Wait briefly, so that a script's next command sees the change on every up-to-date node."""
     await trio.sleep_until(min(deadline, trio.current_time() + 3 * PAUSE))
 
 
 def certificates_in(pem: str) -> tuple[bytes, ...]:
-    """Those of clients, without the authorities of their chains. Raises Invalid."""
+    """Return the client certificates (DER) in `pem`, without their CAs. Raises Invalid."""
     if len(pem) > MAX_CLIENT_BYTES:
         raise Invalid(f"a client's certificates have at most {MAX_CLIENT_BYTES} bytes")
     try:
@@ -241,8 +245,8 @@ def certificates_in(pem: str) -> tuple[bytes, ...]:
 def _with_credentials(
     name: str, wanted: Client, before: Client | None, hashed: str | None
 ) -> Client:
-    """A client keeps the credentials that are not replaced, and gains none unasked. `hashed` is
-    None to keep the password. Raises Invalid, Refused."""
+    """Return `wanted` with the existing credentials that it does not replace. A client never gains
+    a credential implicitly. `hashed` is None to keep the password. Raises Invalid, Refused."""
     if wanted.common_name and wanted.certificates:
         raise Invalid("a client is known either by its certificates or by its common name")
     old = before or Client()

@@ -39,14 +39,14 @@ class Cluster:
         return await self._node.events(timeout)
 
     async def transfer_leadership(self, name: str | None, *, caller: Caller, timeout: float) -> str:
-        """Returns the new leader's name."""
+        """Transfer leadership, and return the new leader's name."""
         check(caller, Action.ADMINISTER)
         return await self._node.transfer_leadership(name, timeout=timeout)
 
     async def drain(
         self, name: str | None, *, drained: bool, force: bool, caller: Caller, timeout: float
     ) -> str:
-        """Drain a member, by default this node, or end that. Returns its name."""
+        """Drain or undrain a member, by default this node. Returns its name."""
         check(caller, Action.ADMINISTER)
         return await self._node.drain(name, drained=drained, force=force, timeout=timeout)
 
@@ -64,7 +64,7 @@ class Cluster:
         return self._node.log_info()
 
     async def log_entry(self, index: int, *, caller: Caller) -> tuple[LogEntry, bytes]:
-        """The entry and its payload."""
+        """Return the entry and its payload."""
         check(caller, Action.INSPECT)
         return await self._node.log_entry(index)
 
@@ -100,7 +100,7 @@ class Cluster:
         return snapshot, stale_reason
 
     async def reseed(self, *, caller: Caller) -> SnapshotInfo:
-        """Replace this node's state by the leader's."""
+        """Replace this node's state with the leader's."""
         check(caller, Action.ADMINISTER)
         return await self._node.reseed()
 
@@ -109,7 +109,7 @@ class Cluster:
         return self._node.snapshot_list()
 
     def state(self, at: int | None, *, caller: Caller) -> AbstractAsyncContextManager[SavedState]:
-        """The newest snapshot, or the state as it was after entry `at`."""
+        """Open the newest snapshot, or the state as it was after entry `at`."""
         check(caller, Action.INSPECT)
         within("at", at)
         return self._node.state(at)

@@ -1,7 +1,8 @@
-"""What remote clients need to choose a node: `Endpoints` has members, URLs and the leader.
+"""`Endpoints` reports what remote clients need to choose a node: members, URLs and the leader.
 
-Each node keeps its URLs in the key raftd/etcd/members/NAME (own_keys.py), after its id. So what an
-earlier member of that name, or the cluster of a backup, has left there does not count.
+Each node stores its ID, followed by its URLs, in raftd/etcd/members/NAME (publishing.py). A value
+left by a former member of that name, or by the cluster of a restored backup, has another ID and is
+ignored.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from raftd.workloads import keys
 MEMBERS = keys.ETCD_MEMBERS.encode()
 _NEW_SECONDS = 10.0
 _PATIENCE = 0.5
-"""Seconds that a node which has just started waits for the URLs of the others. Clients keep the
-first list for minutes."""
+"""Seconds that a newly started node waits for the URLs of the others. Clients cache the first list
+for minutes."""
 
 
 class Endpoint(msgspec.Struct, frozen=True):
@@ -39,14 +40,14 @@ class Endpoint(msgspec.Struct, frozen=True):
 
 
 def check_member(node: Node) -> None:
-    """Raises Refused if the node was removed: its state is out of date for ever."""
+    """Raise Refused if the node was removed, because its state is permanently out of date."""
     if node.core.state.is_removed:
         reason = f"{node.name} was removed from the cluster; ask another node"
         raise Refused(reason, code=Code.UNAVAILABLE)
 
 
 class Endpoints:
-    """It answers from what this node knows. `urls` are this node's."""
+    """Responds from this node's local state. `urls` are this node's client URLs."""
 
     def __init__(self, node: Node, store: Store, urls: Sequence[str] = ()) -> None:
         self._node = node
@@ -66,13 +67,13 @@ class Endpoints:
         return self._number(name, self._node.core.state.configuration.since.get(name, 0))
 
     def _number(self, name: str, membership_index: int) -> int:
-        """63 bits, because some clients have no unsigned integers."""
+        """Derive an ID. It has 63 bits, because some clients have no unsigned integers."""
         text = self._node.core.disk.identity.cluster_id + f"{name} {membership_index}".encode()
         return int.from_bytes(hashlib.sha256(text).digest()[:8]) >> 1
 
     @property
     def own_value(self) -> bytes | None:
-        """What this node's key should be."""
+        """The value that this node's key should have, or None if it has no etcd port."""
         return " ".join([f"{self.id:x}", *self._urls]).encode() if self._urls else None
 
     @property
@@ -86,7 +87,8 @@ class Endpoints:
 
     @property
     def leader(self) -> str | None:
-        """None also if it has been silent for long: a learner would never forget it."""
+        """The leader, or None if it is unknown or has been silent for an election timeout. A
+        learner would otherwise report a dead leader indefinitely."""
         state = self._node.core.state
         silence = self._node.core.scheduler.now - state.last_leader_contact
         is_heard = state.leader == state.name or silence < state.settings.election_timeout[1]
@@ -102,7 +104,7 @@ class Endpoints:
 
     @property
     def election_timeout(self) -> float:
-        """The shortest, in seconds."""
+        """The minimum election timeout, in seconds."""
         return self._node.core.settings.raft.election_timeout[0]
 
     @property
@@ -147,13 +149,13 @@ class Endpoints:
         return self._node.report()
 
     async def probe(self, *, stale: bool, caller: Caller, timeout: float) -> None:
-        """Raises CallFailed unless this node can answer a read."""
+        """Raise CallFailed unless this node can serve a read."""
         check(caller, Action.STATUS)
         check_member(self._node)
         await self._store.get(MEMBERS, stale=stale, caller=DAEMON, timeout=timeout)
 
     async def members(self, *, caller: Caller, timeout: float) -> list[Endpoint]:
-        """Raises CallFailed."""
+        """Return all members with their client URLs. Raises CallFailed."""
         check_member(self._node)
         is_new = self.report(caller=caller).uptime_ms < _NEW_SECONDS * 1000
         found = await self._members(timeout)

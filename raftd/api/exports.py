@@ -1,7 +1,7 @@
 """Copies all keys for a remote client: `Exports.copy` yields an open file with them.
 
-The file is in the data directory, but has no name, so not even a crash leaves it behind. It is
-written first and sent afterwards, because SQLite cannot shorten its write-ahead log while a reader
+The file is in the data directory but has no name, so it never remains after a crash. It is written
+completely before it is sent, because SQLite cannot truncate its write-ahead log while a reader
 waits for a slow client.
 """
 
@@ -30,7 +30,7 @@ from raftd.state_machine.kv.intervals import NO_END
 
 _BUFFER_BYTES = 256 << 10
 _SYNC_BYTES = 16 << 20
-"""The kernel would otherwise write much at once, and delay the log on the same disk."""
+"""Sync after this many bytes. One large writeback would delay the log on the same disk."""
 
 Write = Callable[[BinaryIO, Contents], object]
 
@@ -46,10 +46,10 @@ class Exports:
     async def copy(
         self, write: Write, *, caller: Caller, timeout: float
     ) -> AsyncIterator[tuple[int, int]]:
-        """Have a thread `write` the file. Yields its descriptor and its revision, which is after
-        every write that was acknowledged before this call.
+        """Run `write` in a thread to fill a file. Yields the file's descriptor and its revision,
+        which includes every write that was acknowledged before this call.
 
-        Raises CallFailed, and OSError: ENOSPC if the disk would become low."""
+        Raises CallFailed, and OSError (ENOSPC if the disk would run low on space)."""
         check_interval(caller, Action.READ, b"", NO_END)
         if caller.rights is not None:
             raise NotPermitted("only a client with all rights may copy all keys and leases")
@@ -65,11 +65,11 @@ class Exports:
                     raise Busy("this node's state was replaced by an older one")
                 yield file.fileno(), revision
             finally:
-                with trio.CancelScope(shield=True):  # to free a large file takes long
+                with trio.CancelScope(shield=True):  # freeing a large file is slow
                     await core.scheduler.in_thread(file.close)
 
     async def _fill(self, file: _File, write: Write) -> int:
-        """If the caller is cancelled, the thread ends at its next write."""
+        """Write the copy and return its revision. On cancellation, the next write aborts it."""
         core, done = self._node.core, trio.Event()
         async with core.machine_lock:
             with trio.CancelScope(shield=True):
@@ -86,7 +86,8 @@ class Exports:
 
 
 class _File(io.FileIO):
-    """It never grows so far that the node, which uses `used_bytes`, would find its disk low."""
+    """An unnamed file that stops growing before the disk would count as low on space for a node
+    that uses `used_bytes`."""
 
     def __init__(self, directory: Path, used_bytes: int) -> None:
         with tempfile.TemporaryFile(dir=directory, buffering=0) as nameless:
@@ -97,7 +98,7 @@ class _File(io.FileIO):
         self._unsynced = 0
 
     def fill(self, tables: sqlite3.Connection, write: Write) -> int:
-        """Closes `tables`, and returns their revision."""
+        """Write the copy, close `tables`, and return their revision."""
         buffered = io.BufferedRandom(self, _BUFFER_BYTES)
         try:
             with closing(tables):

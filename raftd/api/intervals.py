@@ -68,11 +68,11 @@ class Intervals:
 
     @property
     def revision(self) -> int:
-        """The newest that this node has applied, or has answered a write with."""
+        """The newest revision that this node has applied, or has returned for a write."""
         return self._store.own_writes.revision
 
     def check_level(self) -> None:
-        """Raises Refused while a member may still run an earlier release, and on a removed one."""
+        """Raise Refused if this node was removed or the cluster is below feature level 2."""
         check_member(self._node)
         if not self._has_level:
             if reason := features.refusal(features.RELEASE_0_2, self._node.feature_level):
@@ -87,7 +87,7 @@ class Intervals:
         if select == Select(key, b"", select.limit) and not key.startswith(HIDDEN):
             return read(Get(key), _found, stale=stale, caller=caller, timeout=timeout)
         validate_numbers(select)
-        # The revision may come from a node that is ahead. Only the leader knows what is future.
+        # The revision may come from a node that is ahead. Only the leader knows whether it exists.
         stale = stale and select.revision <= self.revision
         return read(select, decode_answer, stale=stale, caller=caller, timeout=timeout)
 
@@ -122,7 +122,8 @@ class Intervals:
     def get_several(
         self, keys: tuple[bytes, ...], *, caller: Caller, timeout: float
     ) -> Answer[Rows]:
-        """One linearizable read for all. No key may be under raftd/. It raises nothing at once."""
+        """Get all keys with one linearizable read. No key may be under raftd/. Errors are always
+        delivered through the answer, never raised immediately."""
         try:
             self.check_level()
             read = self._store.read
@@ -140,8 +141,8 @@ class Intervals:
     def transact(
         self, txn: Transaction, *, stale: bool = False, caller: Caller, timeout: float
     ) -> Answer[Transacted]:
-        """If no branch writes, this is a read, and may be `stale`. OutcomeUnknown also if keys were
-        changed, but the results cannot be read."""
+        """Run a transaction. If no branch writes, it runs as a read and may be `stale`. It also
+        fails with OutcomeUnknown if keys were changed but the results cannot be read."""
         self.check_level()
         validate(txn)
         parts = [*transacting.parts(txn)]
@@ -158,8 +159,8 @@ class Intervals:
     def compare_and_put(
         self, txn: Transaction, *, caller: Caller, timeout: float
     ) -> Answer[Transacted]:
-        """The same as `transact`, with less work. `then` must be one `Assign` without `previous`,
-        and `otherwise` may only read."""
+        """Run a transaction on a faster path than `transact`. `then` must be one `Assign` without
+        `previous`, and `otherwise` may only read."""
         self.check_level()
         return Answer(self._propose(txn, _reads_if_failed, caller, timeout), partial(_put_or, txn))
 
@@ -211,7 +212,8 @@ class Intervals:
         encode: Encode = unchanged,
         send_now: Callable[[list[Any]], bool] | None = None,
     ) -> Watch:
-        """Like `Watches.watch`. Without `previous`, events may still have it."""
+        """Watch an interval, like `Watches.watch`. Events may include the previous value even if
+        `previous` is False."""
         self.check_level()
         check_interval(caller, Action.READ, key, end)
         within("after", after, 0)
@@ -223,7 +225,7 @@ class Intervals:
         return watch
 
     async def _check_compaction(self, after: int) -> None:
-        """A watch may start at the revision of the last compaction."""
+        """Raise Trimmed if the watch starts before the revision of the last compaction."""
         answer = await self._node.read(
             encode(Get(compaction.KEY)),
             stale=True,

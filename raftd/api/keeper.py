@@ -1,4 +1,4 @@
-"""Keeps the sessions of this node alive, and tells them the responses: `Keeper`.
+"""`Keeper` renews the sessions of this node and notifies them of the results.
 
 One task keeps all sessions alive. In each tick of the shortest one, it sends at most one renewal to
 the voters, and one keep-alive to the leader for sessions from before feature level 4. While there
@@ -23,7 +23,7 @@ from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
 
 ANSWER_TIMEOUT = 5.0
-"""Seconds that the leader or the voters have for an answer. A late one is still of use."""
+"""Seconds that the leader or the voters have to respond. A late response is still useful."""
 LAST_TIMEOUT = 1.0
 """Seconds that the last keep-alive before a stop may take."""
 TOLD_INTERVAL = 0.02
@@ -42,9 +42,9 @@ class Keeper:
         self.sessions: dict[int, Session] = {}
         self._is_running = False
         self._pause = trio.CancelScope()
-        """Ends when the sessions must be looked at again."""
+        """Cancelled to make `run` check the sessions again immediately."""
         self._graced_until = -math.inf
-        """Until then, each renewal of direct leases asks for the grace period."""
+        """Until this trio time, each renewal of direct leases requests the grace period."""
         node.renewals.on_announced.append(self._prepare_for_pause)
 
     def begin(self, held: Held) -> Session:
@@ -57,7 +57,7 @@ class Keeper:
         return session
 
     def adjust(self, session: Session, lease: Lease) -> None:
-        """Give a session that an earlier daemon has left the TTL and the path of its lease."""
+        """Set the TTL and renewal path of a session inherited from an earlier daemon process."""
         session.held = Held(lease.id, lease.ttl_ms, 0, lease.direct)
         self._pause.cancel()
 
@@ -69,8 +69,8 @@ class Keeper:
             await trio.sleep(TOLD_INTERVAL)
 
     async def _prepare_for_pause(self) -> None:
-        """Sessions that begin or are resumed while the other node is stopping need the grace
-        period, too."""
+        """Renew all direct leases with the grace period, because another voter is about to stop.
+        Sessions that begin or are resumed while it stops need the grace period, too."""
         self._graced_until = max(self._graced_until, trio.current_time() + LAST_TIMEOUT)
         await self._keep_now([each for each in self.sessions.values() if each.is_direct])
 
@@ -81,7 +81,7 @@ class Keeper:
                     nursery.start_soon(keep_alive)
 
     async def run(self) -> None:
-        """Keep the sessions alive, as long as there are some. The first one starts this."""
+        """Renew the sessions until none is left. The first session starts this task."""
         while self.sessions:
             interval = tick(min(each.held.ttl_ms for each in self.sessions.values()))
             for keep_alive in self._plan(self._due(interval)):
@@ -91,15 +91,16 @@ class Keeper:
         self._is_running = False
 
     def _due(self, interval: float) -> list[Session]:
-        """Direct leases that would be due at the next look join a renewal that is sent anyway. Ten
-        addresses then cost no more messages than one."""
+        """Return the sessions to renew now. Direct leases that would be due at the next check join
+        a renewal that is sent anyway, so ten addresses cost no more messages than one."""
         now_ms, sessions = self.boot_clock() * 1000, self.sessions.values()
         is_sent = any(each.is_direct and each.due_ms < now_ms for each in sessions)
         early_ms = 1000 * interval if is_sent else 0
         return [each for each in sessions if each.due_ms < now_ms + early_ms * each.is_direct]
 
     def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
-        """The tasks that keep these alive. No holder waits for the look at the others."""
+        """Yield the tasks that renew these sessions. They are grouped so that a lock holder never
+        waits for the check of sessions that may be stuck waiters."""
         groups: dict[tuple[bool, bool], list[Session]] = {}
         for each in due:
             key = each.is_direct, waiters.is_in_doubt(self._node, each)
@@ -134,7 +135,7 @@ class Keeper:
     async def _tell(
         self, ids: Sequence[int], sent: float, grace: float, lost: Mapping[int, str]
     ) -> None:
-        """Each session wakes a task, so thousands take several turns of the event loop."""
+        """Notify the sessions in batches, because each notification wakes a task."""
         for count, id_ in enumerate(ids, 1):
             if id_ in lost:
                 self.lose(id_, lost[id_])
@@ -150,6 +151,6 @@ class Keeper:
 
 
 def lost_in(answer: KeepAliveResponse) -> dict[int, str]:
-    """The leases that cannot be kept alive, and why. If a client has chosen the id of one, the
-    lease that had it first is gone."""
+    """Return the leases that cannot be renewed, with the reason for each. If a client has chosen
+    the ID of one, the lease that originally had that ID is gone."""
     return dict.fromkeys((*answer.gone, *dict(answer.chosen)), GONE) | dict(answer.closed)

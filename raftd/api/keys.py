@@ -1,4 +1,4 @@
-"""Tokens for new hosts, and new keys for the members: `Keys`. Its methods raise CallFailed."""
+"""`Keys` issues join tokens and rotates the members' keys. Its methods raise CallFailed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Keys:
         caller: Caller,
         timeout: float,
     ) -> tuple[ChangeReport, str | None]:
-        """Admit a member at HOST or HOST:PORT. Returns what that means, and its token."""
+        """Admit a member at HOST or HOST:PORT. Returns the change report and the join token."""
         check(caller, Action.ADMINISTER)
         try:
             url = short_address.encrypted(change.address)
@@ -49,12 +49,12 @@ class Keys:
         return report, token
 
     async def token(self, name: str, *, caller: Caller, timeout: float) -> tuple[str, bool]:
-        """A new token for a member, and whether that has joined already."""
+        """Return a new join token for a member, and whether the member has already joined."""
         check(caller, Action.ADMINISTER)
         return await self._node.keys.joining.token(name, timeout=timeout)
 
     async def renew(self, *, first: bool, caller: Caller, timeout: float) -> int | None:
-        """Make all members begin to replace their keys; with `first`, those from the authority.
+        """Start a key rotation on all members. With `first`, they replace the keys from the CA.
         Returns the entry's index, or None if there was nothing to do."""
         check(caller, Action.ADMINISTER)
         report = await self._node.change_members(

@@ -35,7 +35,7 @@ class LeaseFinder:
         return found.leases
 
     async def look_up(self, ids: Sequence[int], timeout: float) -> Sequence[Lease]:
-        """Return those that exist. The leader is asked only if this node misses one."""
+        """Return the leases that exist. The leader is asked only if this node lacks one of them."""
         for lease in ids:
             within("lease", lease)
         found = await self.read(tuple(ids), stale=True, timeout=timeout)

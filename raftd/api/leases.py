@@ -1,15 +1,15 @@
-"""Grants and ends leases, and opens sessions for the clients of this node: `Leases`.
+"""`Leases` grants and revokes leases, and opens sessions for the clients of this node.
 
     async with leases.session(caller=caller, timeout=5) as session:
         tell(session.held)  # its id, its TTL, and until when it can be relied on
         while True:
             tell(await session.next())
 
-Who holds something until a time must stop relying on it then, and nobody else gets it before. That
-time is `until_ms`, on the host's CLOCK_BOOTTIME, which goes on while the machine sleeps. It is one
-TTL after the newest keep-alive that was answered was sent. The cluster ends a lease some time
-after that: see raftd.node.sessions for the leases of sessions, and raftd.node.requests.leases for
-all others. keeper.py sends the keep-alives.
+A holder must stop relying on its lease at `until_ms`, and nobody else gets what it holds before
+then. That time is on the host's CLOCK_BOOTTIME, which keeps running during a suspend. It is one TTL
+after the last acknowledged keep-alive was sent. The cluster expires the lease some time later: see
+raftd.node.sessions for the leases of sessions, and raftd.node.requests.leases for all others.
+keeper.py sends the keep-alives.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from raftd.state_machine.kv.queries import Lease
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
 FILE_INTERVAL = 0.1
-"""Seconds between two looks at a file whose client has left."""
+"""Seconds between checks of a session file whose client has disconnected."""
 CLOCK = time.CLOCK_BOOTTIME
 
 
@@ -70,7 +70,7 @@ class Leases:
 
     @property
     def least_ttl_ms(self) -> int:
-        """An election, even with a split vote, must not end a lease."""
+        """The minimum TTL, which lets a lease survive an election with a split vote."""
         return ttls.least_ms(self._election_ms)
 
     @property
@@ -80,7 +80,7 @@ class Leases:
     # ---- single leases
 
     async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
-        """Make a lease. A shorter TTL than `least_ttl_ms` becomes that. Raises CallFailed."""
+        """Grant a lease. A TTL below `least_ttl_ms` is raised to that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"a lease lasts 1 to {MAX_TTL_MS} ms")
         return await self._grant_new(LeaseGrant(max(ttl_ms, self.least_ttl_ms)), caller, timeout)
@@ -96,7 +96,7 @@ class Leases:
                     raise
 
     async def grant_as(self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
-        """The same with this id; 0: the revision of the grant."""
+        """Grant a lease with the ID `lease`. With 0, the ID is the revision of the grant."""
         return await self._grant(LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease), caller, timeout)
 
     async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
@@ -106,8 +106,7 @@ class Leases:
         return Held.since(sent, grant.id or granted.revision, grant.ttl_ms, is_direct=is_direct)
 
     async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
-        """Start the time of a lease again. This tries until it succeeds. Raises LeaseLost,
-        CallFailed."""
+        """Renew a lease, retrying until the timeout. Raises LeaseLost, CallFailed."""
         (held,) = (await self.keep_all_alive([lease], caller=caller, timeout=timeout)).values()
         if isinstance(held, str):
             raise LeaseLost(lease, held)
@@ -123,7 +122,7 @@ class Leases:
         return await self._renew(found, caller, deadline, grace=True)
 
     async def _renew(self, lease: Lease, caller: Caller, deadline: float, *, grace: bool) -> Held:
-        """Raises LeaseLost, CallFailed."""
+        """Renew a lease through the voters or the leader. Raises LeaseLost, CallFailed."""
         if lease.direct:
             send = partial(self._node.renewals.renew, [lease.id], grace=grace)
             renewal = Renewal(self._node.core, send, self._keeper.boot_clock, tick(lease.ttl_ms))
@@ -140,7 +139,7 @@ class Leases:
     async def keep_all_alive(
         self, ids: Sequence[int], *, caller: Caller, timeout: float
     ) -> dict[int, Held | str]:
-        """Like `keep_alive`, with one message. A text says why that lease is lost."""
+        """Renew several leases with one message. A string in the result says why one is lost."""
         deadline = trio.current_time() + timeout
         found = await self._finder.all_of(ids, caller, timeout)
         return await self._keep_found(ids, found, caller, deadline)
@@ -177,7 +176,7 @@ class Leases:
         return math.floor(min(ttl, left + margin(held.ttl_ms, is_direct=held.is_direct) / 2))
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
-        """End a lease and delete its keys. Returns False if there was none. Raises CallFailed."""
+        """Revoke a lease and delete its keys. Returns whether it existed. Raises CallFailed."""
         if await self._finder.one_of(lease, caller, timeout) is None:
             return False
         change = self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
@@ -186,18 +185,19 @@ class Leases:
         return existed
 
     async def close(self, lease: int, reason: str, *, caller: Caller, timeout: float) -> bool:
-        """Accept no more keep-alives for a lease. Its holder is told to give it back. If it does
-        not, the lease ends in time. Returns False if there is none. Raises CallFailed, and so
-        NotPermitted: this may stop a command of the lease's user."""
+        """Reject all further keep-alives for a lease, and tell its holder to release it.
+
+        If the holder does not, the lease expires. Returns whether the lease existed. Raises
+        CallFailed, including NotPermitted, because this can stop a command of the lease's owner."""
         found = await self._finder.look_up([lease], timeout)
         if not found:
-            return False  # by the time of the entry, it could be anybody's
+            return False  # by the time the entry is applied, anybody could own this ID
         check_close(caller, found[0])
         change = self._store.change(LeaseClose(lease, reason), caller=caller, timeout=timeout)
         return (await change).existed
 
     async def list(self, *, stale: bool, caller: Caller, timeout: float) -> list[Lease]:
-        """All leases; if `stale`, as this node knows them. Raises CallFailed."""
+        """Return all leases, from this node's own state if `stale`. Raises CallFailed."""
         return [*await self._finder.read(None, stale=stale, caller=caller, timeout=timeout)]
 
     # ---- sessions
@@ -215,12 +215,16 @@ class Leases:
         keep: bool = False,
         with_file: bool = False,
     ) -> AsyncIterator[Session]:
-        """Keep a new lease alive, or the one to `resume`, until the end of the context. Then revoke
-        it if `has_left()`: the client has hung up. If the daemon ends the connection, for whatever
-        reason, the client still relies on the lease. With `keep`, it can resume the session even
-        after it has hung up, until the lease ends. A new session `with_file` goes on until nobody
-        has locked its file any more. A new one with `ttl_ms` is refused if that cannot leave its
-        client `reserve_ms` to stop. Raises LeaseLost, CallFailed."""
+        """Keep a new lease, or the lease `resume`, alive until the context exits.
+
+        On exit, the lease is revoked only if `has_left()` reports that the client has disconnected.
+        If the daemon closes the connection, for any reason, the client still relies on the lease.
+
+        - With `keep`, the client can resume the session after a disconnect, until it expires.
+        - A new session `with_file` continues until no process has its file locked.
+        - A new session with `ttl_ms` is refused if that cannot leave `reserve_ms` to stop.
+
+        Raises LeaseLost, CallFailed."""
         if resume is None:
             held = await self._grant_new(self._session_grant(ttl_ms, reserve_ms), caller, timeout)
             if with_file:
@@ -239,7 +243,7 @@ class Leases:
                     self._give_back(held, caller)
 
     def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
-        """Raises Invalid."""
+        """Return the command that grants the lease of a new session. Raises Invalid."""
         is_direct = self._node.feature_level >= SessionGrant.feature_level
         if ttl_ms is None:
             ttl_ms = max(SESSION_TTL_MS, self.least_ttl_ms)
@@ -248,7 +252,7 @@ class Leases:
         return SessionGrant(ttl_ms) if is_direct and ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
 
     def _give_back(self, held: Held, caller: Caller) -> None:
-        """Nobody waits for this. If it fails, the lease ends in time."""
+        """Revoke the lease in the background. If that fails, the lease expires."""
         self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
 
     async def _make_file(self, lease: int) -> None:
@@ -259,8 +263,8 @@ class Leases:
             raise Refused(f"cannot make a file for the session: {error.strerror}") from error
 
     def resume_locked(self) -> None:
-        """Keep the sessions alive whose files are locked since before this daemon was started.
-        Until its lease has been read, each is kept alive through the leader, which is safe."""
+        """Resume the sessions whose files an earlier daemon process has left locked. Until its
+        lease has been read, each session is renewed through the leader, which is always safe."""
         for lease in self.files.find():
             session = self._keeper.begin(Held(lease, self.least_ttl_ms, 0))
             session.wants_lock = True
@@ -276,10 +280,10 @@ class Leases:
             await trio.sleep(FILE_INTERVAL)
 
     async def _outlast(self, session: Session, caller: Caller) -> None:
-        """The client has left, but it may have passed on the lock on its file."""
+        """Keep the session of a disconnected client alive while any process has its file locked."""
         while (current := self._keeper.sessions.get(session.id)) is session:
             if self._is_stopping:
-                return  # the next daemon goes on
+                return  # the next daemon process continues
             if not self.files.is_locked(session.id):
                 del self._keeper.sessions[session.id]
                 self._give_back(session.held, caller)
@@ -290,7 +294,7 @@ class Leases:
         await self._node.core.scheduler.in_thread(self.files.remove, session.id)
 
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
-        """How old the lease is can only be known after a new keep-alive."""
+        """Check that the session can be resumed, and renew its lease to learn the time left."""
         deadline = trio.current_time() + timeout
         found = await self._finder.to_resume(lease, caller, timeout)
         if found is None or found.id != found.granted:
@@ -306,9 +310,9 @@ class Leases:
         return await self._renew(found, caller, deadline, grace=False)
 
     async def keep_before_stopping(self) -> None:
-        """The daemon is about to stop. Keep all sessions alive once more, so that their clients
-        have as much time as possible to resume them. From now on none is revoked. The other nodes
-        prepare, too, because a second voter may stop before this one is back."""
+        """Renew all sessions once more before the daemon stops, so that their clients have as much
+        time as possible to resume them. From now on no session is revoked. The other nodes prepare,
+        too, because a second voter may stop before this one is back."""
         self._is_stopping = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keeper.keep_all)

@@ -1,4 +1,4 @@
-"""Limits for the clients of a listener, for each and for all together: `Limits`, `Memory`."""
+"""Limits for the clients of a listener, per connection and in total: `Limits` and `Memory`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ DEFAULT_TIMEOUT_MS = 5000
 STATUS_TIMEOUT_MS = 1000
 MAX_TIMEOUT_MS = 60_000
 MAX_MESSAGE_BYTES = 4 << 20
-"""bytes of one call, unless entries may be larger"""
+"""The maximum size of one call, unless the entry size limit requires more."""
 LITTLE = 64 << 10
-"""bytes that a connection may hold when memory is short"""
+"""The bytes that a connection may still hold when memory is low."""
 
 
 class OutOfRange(Invalid):
-    """A number or a size that no call may have."""
+    """A number or size in a call is outside its permitted range."""
 
     def __init__(self, parameter: str, least: int, most: int) -> None:
         super().__init__(f"{parameter} must be between {least} and {most}")
@@ -26,7 +26,7 @@ class OutOfRange(Invalid):
 
 
 def within(parameter: str, value: int | None, least: int = 1, most: int = 2**63 - 1) -> None:
-    """Raises OutOfRange, unless `value` is None."""
+    """Raise OutOfRange unless `value` is None or between `least` and `most`, inclusive."""
     if value is not None and not least <= value <= most:
         raise OutOfRange(parameter, least, most)
 
@@ -41,24 +41,24 @@ def timeout_seconds(timeout_ms: int | None, default_ms: int) -> float:
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """Times in seconds."""
+    """The limits of one listener. Times are in seconds."""
 
     connections: int = 1024
     message_bytes: int = MAX_MESSAGE_BYTES
-    """one call. A connection is not read while its unanswered calls and unsent replies have as
-    many bytes"""
+    """The maximum size of one call. A connection is not read while its pending calls and unsent
+    replies add up to this size."""
     in_flight: int = 1024
-    """calls on one connection that have been started and not answered"""
+    """The maximum number of pending calls on one connection."""
     memory_bytes: int = 256 << 20
-    """calls and replies of all connections together"""
+    """The maximum size of the calls and replies of all connections together."""
     message_timeout: float = 30.0
-    """from the first byte of a call to its last"""
+    """The maximum time from the first byte of a call to its last."""
     write_timeout: float = 30.0
-    """after which a client that does not read its replies is disconnected"""
+    """The time after which a client that does not read its replies is disconnected."""
     stream_write_timeout: float = 600.0
-    """the same for a client that follows the log, because a person may read it page by page"""
+    """The same for a client that follows the log, because a person may read it in a pager."""
     grace: float = 2.0
-    """for calls that are under way when the daemon stops"""
+    """The time that pending calls get to complete when the daemon stops."""
 
     @classmethod
     def for_entries(cls, entry_bytes: int, connections: int) -> Self:

@@ -1,7 +1,7 @@
-"""Tells this node's sessions their places in the queue of one lock: `LockQueue`.
+"""`LockQueue` tells this node's sessions their positions in the queue of one lock.
 
-One task reads the queue for all of them, after each change. It wakes only those near the front. The
-others hear of their new place with their next keep-alive.
+One task reads the queue for all of them, after each change. It wakes only the sessions near the
+front. The others learn their new position with their next keep-alive.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Queue, Queued
 
 FRONT = 16
-"""A session with fewer before it is told its new place at once."""
+"""A session with fewer than this many ahead of it is told its new position immediately."""
 
 
 class LockQueue:
@@ -24,11 +24,11 @@ class LockQueue:
         self._watches = watches
         self._scope = trio.CancelScope()
         self.sessions: dict[Session, tuple[int, int]] = {}
-        """The token of each, and how many holders it allows."""
+        """For each session, its token and the number of holders that it allows."""
         self._applied_index = 0
         self._places: dict[int, tuple[int, int, int]] = {}
-        """By lease, after that entry: token, how many are before it, and holders. If somebody
-        before it allows another number of holders, it is that number."""
+        """By lease, as of `_applied_index`: the token, the number of sessions ahead, and the number
+        of holders. If an older session allows a different number of holders, it is that number."""
 
     def add(self, session: Session, token: int, holders: int) -> None:
         self.sessions[session] = token, holders
@@ -38,7 +38,7 @@ class LockQueue:
         self._scope.cancel()
 
     async def run(self) -> None:
-        """While this node cannot look at the queue, the holder loses nothing."""
+        """Follow the queue until `stop`. Failed reads are retried and do not affect the holder."""
         with self._scope:
             while True:
                 try:
@@ -47,8 +47,8 @@ class LockQueue:
                     await trio.sleep(RETRY_INTERVAL)
 
     async def _look(self) -> None:
-        """Returns after the next change. What is read may be a little old, so the next change is
-        the first one after that. Raises CallFailed."""
+        """Read the queue, notify the sessions, and wait for the next change. The read may be stale,
+        so the wait starts at the revision that was read. Raises CallFailed."""
         found: Queued = await self._watches.read(Queue(self._lock))
         if found.applied_index >= self._applied_index:  # or a snapshot has set the state back
             self._applied_index, self._places = found.applied_index, _places(found)

@@ -1,12 +1,12 @@
-"""Locks, for sessions: `Locks`.
+"""`Locks`: distributed locks that sessions queue for.
 
     with locks.queue(b"backup", session, b"4711 backup.sh", caller=caller):
         await session.next()
-        session.place  # how many are before it. At 0, it has the lock
+        session.place  # how many are ahead of it. At 0, it holds the lock
 
 A session queues by putting a key with its lease. raftd.state_machine.kv.locks has the rules. From
-then on this node looks only at its own state: if the key exists there and is the oldest, it stays
-that until the lease ends. So the holder only has to know until when it can rely on the lease.
+then on this node reads only its own state: a key that is the oldest there remains the oldest until
+its lease ends. The holder therefore only needs to know how long it can rely on the lease.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
 MAX_NAME_BYTES = MAX_KEY_BYTES - 17
-"""A slash and the id of a lease come after it."""
+"""Leaves room in the key for a slash and the lease ID."""
 TIMEOUT = 5.0
 RETRY_INTERVAL = 0.2
 
@@ -48,13 +48,14 @@ class Locks:
         self._queues: dict[bytes, LockQueue] = {}
 
     def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
-        """Raises CallFailed if `queue` would. Ask before a session is begun for the lock."""
+        """Raise CallFailed if `queue` would. Call this before opening a session for the lock."""
         within("lock", len(lock), 1, MAX_NAME_BYTES)
         within("holders", holders, 1, MAX_HOLDERS)
         check(caller, Action.WRITE, lock + b"/", prefix=True)
 
     def check_node(self, *, caller: Caller) -> None:
-        """Raises Busy if a new waiter would not learn its place here, and only hold up others."""
+        """Raise Busy if this node cannot apply entries. A new waiter would never learn its position
+        and would block the others."""
         check(caller, Action.LEASE)
         if self._node.lag.is_stuck:
             raise Busy(self._node.lag.reason)
@@ -63,9 +64,10 @@ class Locks:
     def queue(
         self, lock: bytes, session: Session, process: bytes, *, caller: Caller, holders: int = 1
     ) -> Iterator[None]:
-        """Keep `session.place` up to date until the end of the context. A session that was resumed
-        still has its place. `process` tells people who this is, and `holders` is how many may have
-        the lock at a time."""
+        """Queue for the lock, and keep `session.place` up to date until the context exits.
+
+        A resumed session keeps its position. `process` describes the client for people. `holders`
+        is how many sessions may hold the lock at a time."""
         self.check(lock, holders, caller=caller)
         session.wants_lock = True
         scope = trio.CancelScope()
@@ -94,8 +96,8 @@ class Locks:
         caller: Caller,
         timeout: float,
     ) -> tuple[Claim, ...]:
-        """Who has the lock, or each lock, and who waits. The oldest come first. `below` asks for
-        the locks whose names begin with this one and a slash."""
+        """Return the holders and waiters of `lock`, or of all locks, oldest first. `below` selects
+        the locks whose names begin with `lock` and a slash."""
         found: Claims = await self._store.read(
             queries.Locks(lock, below), decode_answer, stale=stale, caller=caller, timeout=timeout
         )
@@ -112,7 +114,7 @@ class Locks:
             try:
                 outcome = await self._store.txn(txn, caller=caller, timeout=TIMEOUT)
             except (NoQuorum, OutcomeUnknown, Busy):
-                await trio.sleep(RETRY_INTERVAL)  # to do it twice does no harm
+                await trio.sleep(RETRY_INTERVAL)  # the transaction is idempotent
             else:
                 is_new = outcome.succeeded
                 return outcome.revision if is_new else outcome.results[0].items[0].created

@@ -1,7 +1,7 @@
 """`LoginQueue` rejects a login immediately if its password cannot be checked in time.
 
 A node checks one password at a time, in the order that raftd.etcd.attempts describes. Without a
-limit, the queue grows until each check ends just after its caller has given up, and nobody gets in.
+limit, the queue grows until each check ends just after its caller has timed out, and all fail.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import trio
 from raftd.errors import Busy
 
 Asker = tuple[str, str]
-"""The name of a client that has already proved who it is, or else "" and a stranger's network."""
+"""The name of an already authenticated client, or else "" and the network of an anonymous one."""
 
 SHARE = 0.75
 """The part of its time that a login may spend in the queue. The rest is for storing its token."""
@@ -22,7 +22,7 @@ BURST = 5.0
 """Seconds for which the queue may stay occupied before that counts as an overload."""
 OVERLOAD_WAIT = 1.0
 """The longest wait in seconds during an overload, except for an asker's first login in the queue.
-Clients of the JSON gateway do not tell their timeout, and it is often shorter than the node's."""
+Clients of the JSON gateway do not send their timeout, and it is often shorter than the node's."""
 _FIRST_ESTIMATE = 0.06
 _SMOOTHING = 1 / 8
 _TOO_MANY = "too many logins are waiting at this node; try again, or use another node"
@@ -70,7 +70,8 @@ class LoginQueue:
         return (self._checks_before(asker) + 1) * self._check_seconds > patience
 
     def _checks_before(self, asker: Asker) -> int:
-        """Askers take turns, and all strangers together have one turn."""
+        """Estimate how many checks run before a new one of `asker`. Askers are served round-robin,
+        and all anonymous askers share one turn."""
         own = self._queued[asker]
         others = [(each[0], count) for each, count in self._queued.items() if each != asker]
         clients = [count for client, count in others if client]

@@ -41,11 +41,12 @@ _FORM = re.compile(rb"raftd\.[0-9a-f]{64}")
 _REMEMBERED = 4096
 _SWEPT_AT_ONCE = 200
 _PORT = Caller(DAEMON.uid)
-"""It has the daemon's rights, but its reads wait with those of clients: strangers cause them."""
+"""Has the daemon's rights, but queues with clients, because anonymous callers cause its reads."""
 
 
 class Login(msgspec.Struct, frozen=True):
-    """It counts while `client` has the password with this `stamp`, until `expires` (Unix time)."""
+    """A token's record. It is valid until `expires` (Unix time), provided that the password of
+    `client` still has this `stamp`."""
 
     client: str
     stamp: str
@@ -53,12 +54,12 @@ class Login(msgspec.Struct, frozen=True):
 
 
 def is_token(text: bytes) -> bool:
-    """Whether it has the form of those that raftd makes."""
+    """Return whether `text` has the format of a token that raftd issues."""
     return _FORM.fullmatch(text) is not None
 
 
 class Logins:
-    """Its coroutines raise CallFailed."""
+    """Issues, looks up and renews tokens. The coroutines raise CallFailed."""
 
     def __init__(self, node: Node, store: Store, dice: Random | None = None) -> None:
         self._node = node
@@ -66,20 +67,20 @@ class Logins:
         self._dice = dice or SystemRandom()
         self._store = store
         self._remembered: dict[bytes, Login] = {}
-        """By token, the oldest first. Another node may have renewed one since."""
+        """A cache by token, oldest first. Another node may have renewed a token since."""
         self._renewing: set[bytes] = set()
         self.recent = RecentLogins(node.core.scheduler)
         self.queue = LoginQueue()
 
     async def client(self, name: str, *, timeout: float) -> Client:
-        """Linearizable. A name that is not listed has no rights and no password."""
+        """Read a client's entry linearizably. An unknown name has no rights and no password."""
         if not is_name(name):
             return Client()
         item = await self._store.get(entry_key(name), caller=_PORT, timeout=timeout)
         return clients_in([(item.key, item.value)])[name] if item else Client()
 
     async def issue(self, name: str, client: Client, *, timeout: float) -> str:
-        """A new token, for a client whose password was right."""
+        """Return a new token for a client whose password has been verified."""
         with trio.move_on_after(timeout):  # a cluster that was just restored needs a moment
             await self._node.until_feature_level(features.RELEASE_0_3)
         if reason := features.refusal(features.RELEASE_0_3, self._node.feature_level):
@@ -100,14 +101,14 @@ class Logins:
         return login is not None and self._seconds_left(login) > LIFETIME / 2
 
     def remembered(self, token: bytes) -> Login | None:
-        """None if it has expired, or this node has to `find` it first."""
+        """Return the cached login, or None if it has expired or must be looked up with `find`."""
         login = self._remembered.get(token)
         if login is None or self._clock.has_jumped or self._has_expired(login):
             return None
         return login
 
     async def find(self, token: bytes, *, stale: bool, timeout: float) -> Login | None:
-        """None if there is no such token, or it has expired."""
+        """Read a token's login from the store. Return None if it does not exist or has expired."""
         item = await self._store.get(_key_of(token), stale=stale, caller=_PORT, timeout=timeout)
         if item is None:
             return None
@@ -119,7 +120,7 @@ class Logins:
         return login
 
     def use(self, token: bytes, login: Login) -> None:
-        """Renew a valid token if that is due. Nobody waits for it."""
+        """Renew a valid token in the background if its renewal is due."""
         newest = self._remembered.get(token, login)
         if self._seconds_left(newest) < LIFETIME / 2 and token not in self._renewing:
             self._renewing.add(token)
@@ -142,7 +143,7 @@ class Logins:
     async def sweep(self) -> None:
         """Delete expired tokens, and shorten those that a wrong clock has given too much time.
 
-        A token that is renewed meanwhile is left alone. Without a majority's time, all are.
+        A token that is renewed meanwhile is left alone. Nothing changes without a majority's time.
         """
         after, more = None, self._node.feature_level >= features.RELEASE_0_3
         while more:

@@ -1,4 +1,4 @@
-"""Changes of the members and of their certificates: `Members`. Its methods raise CallFailed."""
+"""`Members` changes the membership and revokes certificates. Its methods raise CallFailed."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Members:
     async def change(
         self, change: Change, *, dry_run: bool, force: bool, caller: Caller, timeout: float
     ) -> tuple[ChangeReport, str | None]:
-        """Returns what the change means, and the configuration file of a new member."""
+        """Change the membership. Returns the report, and the configuration file of a new member."""
         check(caller, Action.ADMINISTER)
         assert not isinstance(change, RevokeCertificates | KeyChange)
         name = change.name

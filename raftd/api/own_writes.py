@@ -1,7 +1,7 @@
-"""Lets stale reads see the writes that this node has answered: `OwnWrites`.
+"""`OwnWrites` lets stale reads see the writes that this node has acknowledged.
 
-A follower answers a write when the leader has applied it, which may be before it has applied it
-itself. To wait there would slow every write, so the stale reads wait instead.
+A follower acknowledges a write once the leader has applied it, possibly before applying it itself.
+Waiting at that point would slow every write, so the stale reads wait instead.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class OwnWrites:
 
     @property
     def revision(self) -> int:
-        """No client of this node has heard of a later one."""
+        """The newest revision that a client of this node can have seen."""
         return max(self._revision, self._node.applied_index)
 
     def answered(self, revision: int) -> None:
@@ -31,7 +31,7 @@ class OwnWrites:
             self._revision, self._time = revision, self._node.core.scheduler.now
 
     def floor(self, caller: Caller, timeout: float) -> Floor | None:
-        """What a stale read has to wait for."""
+        """Return the revision that a stale read must wait for, or None if it need not wait."""
         if self._revision <= self._node.applied_index or caller is DAEMON:
             return None
         if caller.client:

@@ -1,7 +1,7 @@
-"""Hashes of passwords, in bcrypt like etcd's: `make` and `matches`.
+"""Password hashing with bcrypt, as in etcd: `make` and `matches`.
 
-Both block for some 60 ms, and raise Refused if the system's libcrypt is missing. The first call
-loads it.
+Both block for about 60 ms. The first call loads the system's libcrypt, and raises Refused if the
+library is missing.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftd.errors import Invalid, Refused
 MAX_BYTES = 72
 """bcrypt ignores the rest of a password."""
 COST, MAX_COST = 10, 16
-"""Each step doubles the time. The first is etcd's default, and the second takes seconds."""
+"""Each step doubles the time. COST is etcd's default, and MAX_COST takes seconds."""
 _FORM = re.compile(r"\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{53}")
 _LIBRARIES = "libcrypt.so.1", "libcrypt.so.2"
 _SALT_BYTES = 16
@@ -30,7 +30,7 @@ def is_usable(hashed: str) -> bool:
 
 
 def make(password: str) -> str:
-    """Raises Invalid."""
+    """Return a hash of the password with a new salt. Raises Invalid."""
     if not 0 < len(password.encode()) <= MAX_BYTES or "\0" in password:
         raise Invalid(f"a password has 1 to {MAX_BYTES} bytes, and no NUL")
     hashed = _crypt(password, None)
@@ -40,13 +40,14 @@ def make(password: str) -> str:
 
 
 def matches(password: str, hashed: str) -> bool:
-    """Without a usable hash it takes as long, so that the time does not show which names exist."""
+    """Return whether the password matches the hash. The check takes just as long without a usable
+    hash, so that its timing does not reveal which names exist."""
     found = _crypt(password, hashed if is_usable(hashed) else None)
     return is_usable(hashed) and "\0" not in password and hmac.compare_digest(found, hashed)
 
 
 def _crypt(password: str, like: str | None) -> str:
-    """With the salt and the cost of the hash `like`, or with a new salt. Empty if that fails."""
+    """Hash with the salt and cost of the hash `like`, or with a new salt. Return "" on failure."""
     library, buffer = _library()
     setting = like.encode() if like else None
     if setting is None:
@@ -60,7 +61,7 @@ def _crypt(password: str, like: str | None) -> str:
 
 @cache
 def _library() -> tuple[Any, Any]:
-    """The library, and what makes a buffer for it. Its calls release the GIL."""
+    """Return libcrypt, whose calls release the GIL, and a function that allocates buffers."""
     import ctypes  # noqa: PLC0415 - a node without passwords does not need it
 
     text, number = ctypes.c_char_p, ctypes.c_int

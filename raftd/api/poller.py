@@ -41,7 +41,7 @@ class Source(Waiting, Protocol):
 
 
 class _TaskTurn:
-    """Waits in the queue for a task, whose next step takes as long as `calls`."""
+    """Holds a place in the queue for a task whose next step costs as much as `calls` calls."""
 
     def __init__(self, owner: Owner, calls: int) -> None:
         self.owner = owner
@@ -71,19 +71,19 @@ class Poller:
         self._scheduler.forget(sock)
 
     def _has_input(self, source: Source) -> None:
-        """Start its calls at once, as long as they are not too many: then nobody has to wait."""
+        """Start the source's calls immediately, or queue the source if this turn is used up."""
         if self._left <= 0:
             if not self.wait_turn(source):
-                source.pause()  # or it would be reported in each turn until its own
+                source.pause()  # or the socket would be reported again in every turn
             return
         if not self._gives_turns:
-            # Before the turn: what its calls ask for comes after all turns, for all of them.
+            # Schedule this first, so that the work that calls defer runs once, after all turns.
             self._gives_turns = True
             self._scheduler.soon(self._give_turns)
         self._left -= source.take_turn() or 1
 
     def wait_turn(self, source: Waiting) -> bool:
-        """Give `source` a turn soon. Returns False if it waits for one already."""
+        """Give `source` a turn soon. Returns False if it is already waiting for one."""
         is_new = self._waiting.add(source)
         if not self._gives_turns:
             self._gives_turns = True
@@ -120,7 +120,8 @@ class Poller:
         self._scheduler.at(trio.current_time() + _CHECK_SECONDS, self._check)
 
     def _check(self) -> None:
-        """Those that wait for a turn look after their clients then, even if thousands have left."""
+        """Check for disconnected clients. Sources that wait for a turn are skipped and check during
+        that turn, so thousands of disconnects do not block the event loop."""
         now, waiting = trio.current_time(), self._waiting
         self._checked = {each for each in self._checked if each in waiting or each.check(now)}
         if self._checked:

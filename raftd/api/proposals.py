@@ -1,8 +1,8 @@
-"""Brings a caller's command into the log, if it is valid and permitted: `Proposals.propose`.
+"""`Proposals.propose` appends a caller's command to the log, if it is valid and permitted.
 
-From feature level 2 on, a command goes there inside `OnBehalf` if that can make a difference.
-Before, a linearizable query asks the guards first, and the user's later commands wait behind it.
-From level 4 on, a remote client's command goes inside `OnBehalfOfClient`.
+From feature level 2 on, a command is wrapped in `OnBehalf` if that can affect its result. Below
+level 2, a linearizable query checks the guards first, and the user's later commands wait behind it.
+From level 4 on, a remote client's command is wrapped in `OnBehalfOfClient`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _PASSED = encode(queries.Vetted())
 
 
 def refusal(code: str, reason: str) -> errors.CallFailed:
-    """The exception for what the state machine has refused."""
+    """Return the exception for a refusal by the state machine."""
     if code == Code.NOT_PERMITTED:
         return errors.NotPermitted(reason)
     return errors.Refused(reason, code=code)
@@ -53,10 +53,10 @@ class Proposals:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._vetted: dict[Caller, deque[tuple[Promise[bytes], Callable[[], None]]]] = {}
-        """Commands that wait for the guards: their answer, and how to go on."""
+        """Each caller's commands that wait for the guards: the pending check and a continuation."""
 
     def propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Promise[bytes]:
-        """Returns the state machine's result."""
+        """Check and propose a command. The promise yields the state machine's encoded result."""
         is_guarded = False
         try:
             validate(command)
@@ -124,7 +124,7 @@ class Proposals:
         return await self._send_for_client(command, caller, deadline - trio.current_time())
 
     def _needs_wrapping(self, command: BaseCommand, is_guarded: bool) -> bool:
-        """Whether a local user's command goes inside `OnBehalf`."""
+        """Return whether a local user's command must be wrapped in `OnBehalf`."""
         if command.feature_level and isinstance(command, ForClient):
             return True
         may_be_refused = (

@@ -5,7 +5,7 @@
                          earlier boot
     raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
-A drain needs no quorum. The key follows when there is one.
+A drain needs no quorum. Its key is written once a quorum is available.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
 TIMEOUT = 5.0
 RETRY_INTERVAL = 1.0
 LOOK_INTERVAL = 10.0
-"""Seconds after which a key that somebody else has changed is put right."""
+"""Seconds between checks that restore a key if somebody else has changed it."""
 
 
 async def publish_node(
     node: Node, store: Store, boot: bytes | None, urls: bytes | None = None
 ) -> None:
-    """Run until cancelled. `boot` is None if the boot id is not known."""
+    """Keep this node's keys up to date until cancelled. `boot` is None if the ID is unknown."""
     name = node.name.encode()
     is_routine = False
     while True:
@@ -54,7 +54,7 @@ async def _has_keys(store: Store, prefix: str) -> bool:
 
 
 async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
-    """Write only if that changes something. None deletes the key."""
+    """Set the key unless it already has this value. None deletes the key."""
     item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
     if value is None and item is not None:
         await store.delete(key, caller=DAEMON, timeout=TIMEOUT)

@@ -1,4 +1,4 @@
-"""What etcd's clients need besides raftd.api.leases: ids of their choice, and the time left."""
+"""The lease calls that only etcd's clients need: client-chosen IDs, and the remaining TTL."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from raftd.state_machine.kv.queries import Keys, LeasesFound
 
 MAX_TTL_MS = 9_000_000_000_000
 _ID_BITS = 1 << 52 | 1 << 31
-"""Set in each id that is drawn. So it is above all revisions, and a JSON number holds it exactly.
-Some clients take the lower 32 bits of an id for a TTL."""
+"""Bits that are set in every random ID. The ID is then above all revisions, and still fits exactly
+in a JSON number. Some clients mistake the lower 32 bits of an ID for a TTL."""
 
 
 class TimeLeft(msgspec.Struct, frozen=True):
@@ -39,7 +39,7 @@ class RemoteLeases:
         self._dice = dice
 
     async def grant(self, ttl_ms: int, lease: int = 0, *, caller: Caller, timeout: float) -> Held:
-        """Make the lease with this id, or with a random one."""
+        """Grant a lease with the ID `lease`, or with a random ID if that is 0."""
         self._check_level()
         within("ttl_ms", ttl_ms, 1, MAX_TTL_MS)
         lease = lease or self._dice.getrandbits(52) | _ID_BITS
@@ -48,7 +48,7 @@ class RemoteLeases:
     async def time_to_live(
         self, lease: int, *, keys: bool, caller: Caller, timeout: float
     ) -> TimeLeft | None:
-        """None if the lease has ended or was closed."""
+        """Return the remaining TTL, or None if the lease does not exist or was closed."""
         within("lease", lease)
         deadline = trio.current_time() + timeout
         leases = await self._open((lease,), caller, timeout)
@@ -72,7 +72,7 @@ class RemoteLeases:
         return TimeLeft(left_ms, found.ttl_ms, tuple(sorted(attached.keys)))
 
     async def ids(self, *, caller: Caller, timeout: float) -> list[int]:
-        """The leases that the caller may keep alive."""
+        """Return the IDs of the leases that the caller may keep alive."""
         leases = await self._open(None, caller, timeout)
         return [each.id for each in leases if may_use(caller, each)]
 

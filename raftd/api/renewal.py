@@ -20,7 +20,7 @@ from raftd.wire.client_messages import KeepAliveResponse
 PATIENCE_TICKS = 5
 """Ticks after which an unanswered attempt is repeated. This interval doubles each time."""
 ATTEMPT_TIMEOUT = 10.0
-"""The most seconds for which one attempt stays open."""
+"""The timeout of one attempt, in seconds."""
 
 
 class Renewal:
@@ -41,7 +41,7 @@ class Renewal:
         self._latest: Promise[KeepAliveResponse] | None = None
         self._failure = "the cluster has not responded in time"
         self._pause = trio.CancelScope()
-        """Is cancelled when there is an outcome, or when the latest attempt has failed."""
+        """Cancelled when there is an outcome, or when the latest attempt has failed."""
 
     async def run(self, deadline: float) -> tuple[float, KeepAliveResponse]:
         """Return when the successful attempt was sent, by `boot_clock`, and the leader's response.
@@ -65,7 +65,7 @@ class Renewal:
                 raise NoQuorum(self._failure)
 
     async def _wait(self, until: float) -> None:
-        """Also return when the leader changes, so that a new one is asked immediately."""
+        """Wait until `until` or a leader change, so that a new leader is asked immediately."""
         if not self._outcome.is_done:
             with trio.move_on_at(until) as self._pause:
                 await self._roles_changed.park()

@@ -15,15 +15,15 @@ from raftd.state_machine.kv.queries import Event, Followed
 
 
 class Change(msgspec.Struct, frozen=True):
-    """All changes of one revision to the watched keys. Without `events`, there were none up to that
-    revision."""
+    """All changes to the watched keys in one revision. Without `events`, it is a progress
+    notification: there were no further changes up to that revision."""
 
     revision: int
     events: tuple[Event, ...] | Packed = ()
 
 
 Encode = Callable[[Change], Any]
-"""Makes what a protocol sends. Watchers share its results if they give the same function."""
+"""Encodes a change for a protocol. Watchers that pass the same function share its results."""
 
 
 class Encoded(msgspec.Struct, frozen=True, weakref=True):
@@ -48,14 +48,16 @@ def changes_in(found: Followed) -> list[Change]:
 
 
 class Revisions:
-    """It remembers an encoded revision only as long as some watcher has it."""
+    """A cache of encoded revisions. An entry lasts only while some watcher references it."""
 
     def __init__(self) -> None:
         self._known: WeakValueDictionary[object, Encoded] = WeakValueDictionary()
 
     def encoded(self, change: Change, encode: Encode) -> Encoded:
-        """A watcher sees a run of the revision's sorted keys, with or without those under raftd/.
-        So its ends and its length identify the events."""
+        """Return the encoded change, from the cache if possible.
+
+        A watcher sees a contiguous run of the revision's sorted keys, with or without those under
+        raftd/. The first key, the last key and the count therefore identify the events."""
         keys = [event.key for event in change.events]
         has_previous = any(event.previous for event in change.events)
         identity = encode, change.revision, min(keys), max(keys), len(keys), has_previous

@@ -8,22 +8,22 @@ from raftd.state_machine.kv.intervals import NO_END
 
 
 class Rights(msgspec.Struct, frozen=True):
-    """Both are sorted, and `read` includes `write`. Without `is_current`, the node has not caught
-    up since its start, so the client may have more rights by now."""
+    """Readable and writable prefixes. Both tuples are sorted, and `read` includes `write`."""
 
     read: tuple[bytes, ...] = ()
     write: tuple[bytes, ...] = ()
     is_current: bool = True
+    """False if the node has not caught up since it started, so the client may have more rights."""
 
 
 def end_of(prefix: bytes) -> bytes:
-    """The end of the interval of all keys with this prefix."""
+    """Return the exclusive end of the interval of all keys with this prefix."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else NO_END
 
 
 def covers(prefixes: tuple[bytes, ...], key: bytes, end: bytes) -> bool:
-    """Whether `key` and every possible key of its interval have one of the sorted prefixes."""
+    """Return whether every possible key from `key` to `end` has one of the sorted prefixes."""
     if not end:
         return key.startswith(prefixes)
     for prefix in prefixes:

@@ -2,8 +2,8 @@
 
 A client that starts another process can ask for such a file. It gets two descriptors, locks the
 first one with flock(2), and passes it on. The lock belongs to all processes that have inherited it.
-So the session goes on until the last of them has ended, even if the client itself was killed. With
-the second descriptor the client can wait for that.
+The session therefore lasts until the last of them has exited, even if the client itself was killed.
+The client can wait for that with the second descriptor.
 
 The name of a file is the id of the lease in hex. A daemon that was restarted finds the files, and
 sees which of them are still locked. No other user can open them: the descriptors are enough.
@@ -21,7 +21,7 @@ _MODE = 0o700
 
 
 class SessionFiles:
-    """`make`, `find` and `remove` use the disk, so they may take long."""
+    """The session files of one node. `make`, `find` and `remove` can block on the disk."""
 
     def __init__(self, directory: Path | None) -> None:
         """Without a directory, there are no files."""
@@ -29,12 +29,13 @@ class SessionFiles:
         self._open: dict[int, int] = {}
         """The daemon's own descriptor for the file of each lease."""
         self._for_client: dict[int, list[int]] = {}
+        """The two descriptors for each lease that have not been sent to its client yet."""
 
     def __contains__(self, lease: int) -> bool:
         return lease in self._open
 
     def make(self, lease: int) -> None:
-        """Raises OSError."""
+        """Create the file of a lease, and open the client's descriptors. Raises OSError."""
         path = self._path(lease)
         path.parent.mkdir(_MODE, exist_ok=True)
         self._open[lease] = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
@@ -53,7 +54,7 @@ class SessionFiles:
         return [*self._open]
 
     def remove(self, lease: int) -> None:
-        """Processes that have locked the file keep what they have."""
+        """Delete the file of a lease. Processes that have locked it keep their descriptors."""
         if lease in self._open:
             with suppress(OSError):
                 self._path(lease).unlink()
@@ -62,7 +63,7 @@ class SessionFiles:
 
     @contextmanager
     def descriptors(self, lease: int) -> Iterator[Sequence[int]]:
-        """Those to send to the client, until the end of the context. It gets them only once."""
+        """Yield the descriptors to send to the client, then close them. Later calls yield none."""
         found = self._for_client.pop(lease, [])
         try:
             yield found

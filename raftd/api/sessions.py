@@ -1,4 +1,4 @@
-"""`Session`: what the holder of a lease is told as long as it is connected.
+"""`Session`: the state of a lease that the node reports to its connected holder.
 
 raftd.api.keeper keeps sessions alive, and raftd.api.locks says which of them hold a lock.
 """
@@ -11,10 +11,10 @@ import trio
 from raftd.errors import LeaseLost
 
 PART = 5
-"""A lease is kept alive again after this part of its TTL."""
+"""A lease is renewed after 1/PART of its TTL."""
 SHORT_TTL_MS = 7000
 SHORT_PART = 7.5
-"""The same for a direct lease with a shorter TTL: two ticks, so that it outlasts longer pauses."""
+"""The same for a direct lease below SHORT_TTL_MS: two ticks, so that it survives longer pauses."""
 
 
 class Held(msgspec.Struct, frozen=True):
@@ -28,7 +28,7 @@ class Held(msgspec.Struct, frozen=True):
 
     @classmethod
     def since(cls, sent: float, lease: int, ttl_ms: int, *, is_direct: bool = False) -> Held:
-        """The keep-alive that was `sent` then has been answered."""
+        """Return the lease as renewed by a keep-alive that was `sent` at this boot time."""
         return cls(lease, ttl_ms, int(sent * 1000) + ttl_ms, is_direct)
 
 
@@ -41,8 +41,8 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class Session:
-    """`held` says until when the client may rely on the lease, `place` whether it has the lock that
-    it has asked for, and `next` when one of them changes."""
+    """A lease that this node renews. `held` says until when the client may rely on it, and `place`
+    whether the client holds the lock that it has requested. `next` waits for a change to either."""
 
     def __init__(self, held: Held) -> None:
         self.held = held
@@ -50,6 +50,7 @@ class Session:
         """When the newest successful keep-alive was sent."""
         self.place: Place | None = None
         self.wants_lock = False
+        """Whether the session has queued for a lock, or may have. True before `place` is known."""
         self._lost: str | None = None
         self._news = trio.Event()
 
@@ -66,7 +67,7 @@ class Session:
         return self.held.until_ms
 
     async def next(self) -> Held:
-        """Wait until there is news since the last call. Raises LeaseLost."""
+        """Wait until the session has changed since the last call. Raises LeaseLost."""
         await self._news.wait()
         if self._lost is not None:
             raise LeaseLost(self.id, self._lost)

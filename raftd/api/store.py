@@ -1,8 +1,8 @@
 """Reads and writes the replicated key-value store, through any node: `Store`.
 
-A call returns an `Answer` at once. It fails with an exception from raftd.errors, which says whether
-something may have been changed. A call that is invalid or not permitted may raise it at once.
-`timeout` is in seconds.
+A call immediately returns an `Answer`. That fails with an exception from raftd.errors, which says
+whether anything may have changed. A call that is invalid or not permitted may raise the exception
+immediately. `timeout` is in seconds.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from raftd.state_machine.kv.schema import last_event_id
 
 T = TypeVar("T")
 TIME_TO_READ = 1.0
-"""Seconds, at least, for what a transaction has read, once it was done."""
+"""The minimum number of seconds allowed for fetching the reads of a committed transaction."""
 _RETRY_INTERVAL = 0.2
 
 
 class Store:
-    """The store as `node` and its cluster have it."""
+    """The key-value store, accessed through `node`."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -58,8 +58,8 @@ class Store:
     def txn(self, txn: Txn, *, caller: Caller, timeout: float) -> Answer[Outcome]:
         """Compare, then change and read, all at one revision.
 
-        A false comparison is no error. Refused: it would read or change too much. If it has
-        changed something, its results can be lost: see Outcome."""
+        A false comparison is not an error. Fails with Refused if the transaction would read or
+        change too much. If it has changed something, its results can be lost: see Outcome."""
         applied = self.propose(txn, caller=caller, timeout=timeout)
         done: Promise[Outcome] = Promise()
         deadline = trio.current_time() + timeout
@@ -75,8 +75,8 @@ class Store:
         caller: Caller,
         timeout: float,
     ) -> Answer[Item | None]:
-        """The newest value, or, if `stale`, what this node has applied so far, or the value after
-        `revision`. Trimmed: that is too long ago."""
+        """Get the newest value of `key`, or its value at `revision`. A `stale` read uses this
+        node's applied state. Fails with Trimmed if `revision` is no longer in the history."""
         if revision is None:
             return self.read(commands.Get(key), _first, stale=stale, caller=caller, timeout=timeout)
         return self._past(
@@ -94,7 +94,7 @@ class Store:
         caller: Caller,
         timeout: float,
     ) -> Answer[Items]:
-        """At most `limit` keys that start with `prefix` and sort after `after`, in byte order."""
+        """List up to `limit` keys that start with `prefix` and follow `after`, in byte order."""
         within("limit", limit)
         query = commands.Range(prefix, min(limit, commands.MAX_RANGE), after)
         if revision is None:
@@ -114,15 +114,15 @@ class Store:
         caller: Caller,
         timeout: float,
     ) -> Answer[Events]:
-        """Changes of `key`, or of all keys that start with it, before revision `before`; the newest
-        come first."""
+        """List the changes of `key`, or of all keys that start with it, before revision `before`,
+        newest first."""
         within("before", before)
         within("limit", limit)
         query = queries.History(key, prefix, before, min(limit, commands.MAX_RANGE))
         return self.read(query, decode_answer, stale=stale, caller=caller, timeout=timeout)
 
     def change(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Answer[Changed]:
-        """Have all nodes do `command`. Refused: some member does not know it yet."""
+        """Apply `command` on all nodes. Fails with Refused if a member does not support it yet."""
         return Answer(self.propose(command, caller=caller, timeout=timeout), self._changed)
 
     def _changed(self, applied: bytes) -> Changed:
@@ -132,7 +132,7 @@ class Store:
         return result
 
     def decided(self, applied: Promise[bytes], done: Promise[Any]) -> Decided | None:
-        """The result of a transaction that was proposed. If there is none, `done` fails."""
+        """Return the result of a proposed transaction. On an error, fail `done` and return None."""
         try:
             result = _result(applied.result())
         except errors.CallFailed as error:
@@ -150,7 +150,8 @@ class Store:
         done: Promise[Outcome],
         applied: Promise[bytes],
     ) -> None:
-        """The result of a transaction does not have it: see raftd.state_machine.kv.commands."""
+        """Fetch the values that a transaction has read, and complete `done`. The transaction's
+        result does not contain them: see raftd.state_machine.kv.commands."""
         if (decided := self.decided(applied, done)) is None:
             return
         query = outcome.reads(txn, decided)
@@ -169,7 +170,7 @@ class Store:
         caller: Caller,
         timeout: float,
     ) -> Answer[T]:
-        """Ask the state machine. `decode` makes the value of its answer."""
+        """Query the state machine. `decode` converts its encoded response into the value."""
         check_query(caller, query)
         body = commands.encode(query)
         floor = self.own_writes.floor(caller, timeout) if stale else None
@@ -188,7 +189,7 @@ class Store:
         caller: Caller,
         timeout: float,
     ) -> Answer[T]:
-        """The past does not change: if this node has applied `revision`, it need not ask others."""
+        """Read at a past revision. If this node has applied it, no other node is asked."""
         within("revision", revision)
         return self.read(
             Past(False, ((last_event_id(revision), read),)),
@@ -262,7 +263,7 @@ def _result(applied: bytes) -> Changed | Decided:
 
 
 def decode_answer(answer: bytes) -> Any:
-    """Returns the `queries.Answer`. Raises Trimmed, Refused."""
+    """Decode a `queries.Answer`. Raises Trimmed, Refused."""
     found = queries.decode_answer(answer)
     if isinstance(found, Trimmed):
         raise errors.Trimmed(found.first)

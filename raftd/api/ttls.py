@@ -15,7 +15,7 @@ MIN_TTL_MS = 1000
 
 
 def least_ms(election_ms: int) -> int:
-    """The shortest TTL of any lease."""
+    """Return the minimum TTL of any lease."""
     return max(MIN_TTL_MS, 3 * election_ms + min(1000, election_ms // 2))
 
 
@@ -55,7 +55,7 @@ def check_session(ttl_ms: int, reserve_ms: int, election_ms: int) -> None:
 
 
 def _fits(ttl_ms: int, reserve_ms: int, election_ms: int) -> bool:
-    """When the leader fails, a keep-alive may be due since a tick. The answer of the next leader
-    may take another one."""
+    """Return whether a session survives an election with `reserve_ms` to spare. When the leader
+    fails, a keep-alive may be one tick overdue, and the next leader may need a tick to respond."""
     silence_ms = round(ttl_ms / PART + 2000 * tick(ttl_ms)) + 2 * election_ms
     return ttl_ms >= max(least_ms(election_ms), silence_ms + reserve_ms)

@@ -1,4 +1,4 @@
-"""`validate` keeps out of the log what no node could decode, or every node would call invalid."""
+"""Rejects commands that no node could decode, or that every node would find invalid."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, prob
 
 
 def validate(command: BaseCommand) -> None:
-    """Raises Invalid."""
+    """Raise Invalid if `command` must not be appended to the log."""
     if isinstance(command, (commands.Put, commands.Delete)):
         if not 0 < len(command.key) <= MAX_KEY_BYTES:
             raise Invalid(KEY_PROBLEM)
@@ -42,7 +42,7 @@ def _validate_transaction(txn: commands.Transaction) -> None:
 
 
 def validate_numbers(part: msgspec.Struct) -> None:
-    """Raises Invalid unless each of its numbers has 64 bits with a sign."""
+    """Raise Invalid unless each integer field fits in a signed 64-bit integer."""
     for name, value in zip(part.__struct_fields__, msgspec.structs.astuple(part), strict=True):
         if value and isinstance(value, int):
             within(name, value, -(2**63))

@@ -1,8 +1,8 @@
-"""`stuck_waiters`: the sessions that this node must not keep alive, because it cannot apply.
+"""Finds the lock waiters that this node must stop renewing while it cannot apply entries.
 
-A waiter would never learn that it has the lock, and everybody behind it would wait for ever. So
-after one TTL its lease is no longer renewed, and the leader ends it in time. Nothing is deleted or
-revoked. A session that is first in this node's own state counts as a holder, and stays alive.
+Such a waiter would never learn that it has the lock, and would block everybody behind it. After one
+TTL its lease is therefore no longer renewed, and eventually expires. Nothing is deleted or revoked.
+A session that is first in this node's own state counts as a holder, and stays alive.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from raftd.state_machine.kv.queries import Claim, Claims
 
 
 def is_in_doubt(node: Node, session: Session) -> bool:
-    """Whether `stuck_waiters` has to decide about this session."""
+    """Return whether `stuck_waiters` has to decide about this session."""
     is_holder = session.place is not None and not session.place.before
     return node.lag.seconds * 1000 >= session.held.ttl_ms and not is_holder
 
 
 async def stuck_waiters(node: Node, sessions: Sequence[Session]) -> set[int]:
-    """The ids of those sessions that wait for a lock. It also reads a state that differs."""
+    """Return the IDs of the sessions that wait for a lock, even if the state has diverged."""
     timeout = tick(min(session.held.ttl_ms for session in sessions))
     claims: dict[int, list[Claim]] = {}
     try:

@@ -1,16 +1,16 @@
-"""Changes of keys as they happen, on any node.
+"""Watches: streams of changes to keys, served by any node.
 
     with watches.watch(b"app/", prefix=True, after=None, caller=caller) as watch:
         change = await watch.next()
 
 A watcher gets each revision once and in order, and all changes of a revision together. It has a
-position in the history and no queue, so what it does not take costs no memory. If it is so late
-that its part of the history has been trimmed, it gets the error `Trimmed`.
+position in the history instead of a queue, so unread changes cost no memory. If it falls so far
+behind that its part of the history has been trimmed, it gets the error `Trimmed`.
 
 One task reads new changes for all watchers, and sends them to those that wait, because a thousand
-tasks that wake up and read would take ten times as long. A watcher that cannot take them at once is
-woken, and reads together with others at the same position. While nobody watches, there is no such
-task.
+tasks that wake up and read would take ten times as long. A watcher that cannot accept them
+immediately is woken, and reads together with others at the same position. The task exists only
+while there are watchers.
 """
 
 from __future__ import annotations
@@ -44,18 +44,18 @@ from raftd.state_machine.kv import commands, selecting
 from raftd.state_machine.kv.queries import Followed, Following, Keys, Latest, Queue, Scope, Touched
 
 PROGRESS_INTERVAL = 5.0
-"""Seconds after which a watcher without changes is told how far it has come."""
+"""Seconds without changes after which a watcher gets a progress notification."""
 PAUSE = 0.001
-"""Seconds in which changes gather before the watchers get them, if there are many of either."""
+"""Seconds for which changes are batched if there are many changes or many watched keys."""
 FEW_WATCHED = 256
 FEW_EVENTS = 1000
-"""A thread encodes more, so that a large revision does not hold up the event loop."""
+"""More events are encoded in a thread, so that a large revision does not block the event loop."""
 READ_TIMEOUT = 60.0
 RETRY_INTERVAL = 0.2
 _CHANGES = Reader(Lane.CHANGES)
 
 Page = tuple[int, list[Encoded]]
-"""All changes up to a revision."""
+"""The last revision that was searched, and the changes up to that revision."""
 
 
 def reader_of(caller: Caller) -> Reader:
@@ -71,10 +71,10 @@ class Watches:
         self._revisions = Revisions()
         self._pages: dict[tuple[Following, Encode], Promise[Page]] = {}
         self._encoding = trio.Lock()
-        """Only its holder has a thread encode events."""
+        """Allows only one thread at a time to encode events."""
         self._is_looking = False
         self.seen = 0
-        """Watchers that wait have got, or were woken for, all changes up to this revision."""
+        """Every waiting watcher has received, or was woken for, all changes up to this revision."""
 
     @cached_property
     def crowd(self) -> Crowd:
@@ -94,10 +94,10 @@ class Watches:
         encode: Encode = unchanged,
         send_now: Callable[[list[Any]], bool] | None = None,
     ) -> Watch:
-        """Changes of a key, or of all keys that start with it, after a revision, or from now on.
+        """Watch a key or a prefix, starting after the revision `after`, or from now on.
 
-        The watcher gets each `Change` as `encode` has made it.
-        While `next` waits, `send_now` gets changes instead, unless it returns False."""
+        The watcher receives each `Change` as encoded by `encode`. While `next` waits, changes go
+        directly to `send_now` instead, unless that returns False."""
         check(caller, Action.READ, key, prefix=prefix)
         within("after", after, 0)
         position = self._node.applied_index if after is None else after
@@ -106,13 +106,14 @@ class Watches:
     async def read(
         self, query: Following | Latest | Touched | Queue, reader: Reader = _CHANGES
     ) -> Any:
-        """What this node has applied: it asks no other. Raises Trimmed, CallFailed."""
+        """Query this node's applied state, without asking others. Raises Trimmed, CallFailed."""
         body = commands.encode(query)
         answer = await self._node.read(body, stale=True, timeout=READ_TIMEOUT, reader=reader)
         return decode_answer(answer)
 
     async def page(self, query: Following, encode: Encode, reader: Reader) -> Page:
-        """Watchers that ask for the same at the same time share one read. Raises CallFailed."""
+        """Read and encode a page of changes. Concurrent identical requests share one read. Raises
+        CallFailed."""
 
         async def make() -> Page:
             try:
@@ -133,8 +134,8 @@ class Watches:
         return await self._pages[query, encode]
 
     def check_position(self, revision: int) -> None:
-        """Raises Trimmed if the revision belongs to an older cluster, from whose data this one was
-        made. The watcher may have seen changes that were lost."""
+        """Raise Trimmed if the revision belongs to an earlier cluster from whose data this one was
+        created. The watcher may have seen changes that were lost."""
         last = self._node.core.machine.began_at - 1
         if revision < last:
             raise Trimmed(last)
@@ -170,13 +171,13 @@ class Watches:
         self._is_looking = False
 
     def _skip_to(self, revision: int) -> None:
-        """Each watcher reads the changes up to there itself, or learns why it cannot."""
+        """Skip to `revision`, and wake all watchers to read the skipped changes themselves."""
         self.seen = revision
         for watch in self._watches:
             watch.wake()
 
     async def _pass_on_few(self) -> bool:
-        """This needs no thread. Returns False if there are too many changes."""
+        """Deliver new changes without using a thread. Returns False if there are too many."""
         found: Followed = await self.read(Latest(self.seen))
         if found.last <= self.seen:
             return False
@@ -195,12 +196,12 @@ class Watches:
 
     async def _news(self, previous: bool) -> Any:
         if previous:
-            with suppress(Refused):  # they are large, so who wants them reads them itself
+            with suppress(Refused):  # too large: watchers that want previous values read them
                 return await self.read(Following(b"", True, self.seen, None, MAX_PASSED_BYTES))
         return await self.read(Following(b"", True, self.seen))
 
     def _pass_on(self, found: Followed) -> None:
-        """Nothing may wait in here: a watcher that waits has always got everything up to `seen`."""
+        """Deliver changes. This must not await: a waiting watcher has everything up to `seen`."""
         self.seen = found.last
         if found.rest is not None:
             found = msgspec.structs.replace(found, events=(*found.events, *found.rest.drain()))
@@ -209,7 +210,7 @@ class Watches:
 
 
 class Watch:
-    """Use it as a context: it watches until the end of that."""
+    """One watcher. It is a context manager, and watches until the context exits."""
 
     def __init__(
         self,
@@ -227,19 +228,19 @@ class Watch:
         self.scope: Scope | None = None
         """Narrows `watched`. Set it before the context begins."""
         self.admit: Callable[[], Awaitable[None]] | None = None
-        """Must return before the watcher gets anything."""
+        """A check that must succeed before the watcher receives anything."""
         self._send_now = send_now
         self._asked = 0
-        """The watcher wants to know when it has got everything up to this revision."""
+        """The watcher wants a notification once it has received everything up to this revision."""
         self._position = position
         """All changes up to this revision have been read."""
         self._told = position
-        """The last revision that the watcher has got."""
+        """The last revision that the watcher has received."""
         self._changes: deque[Encoded] = deque()
         self._current: Encoded | None = None
         """What the watcher is sending. Others can share it while it is kept here."""
         self._news: Signal | None = None
-        """Ends the wait for changes; None: there is no wait."""
+        """Set to end the current wait for changes. None while `next` is not waiting."""
 
     def __enter__(self) -> Self:
         self._watches.add(self)
@@ -259,12 +260,12 @@ class Watch:
 
     @property
     def progress(self) -> int:
-        """While `next` waits, the revision up to which the watcher has got all changes; else 0."""
+        """While `next` waits, the revision up to which all changes were delivered; else 0."""
         return 0 if self._news is None or self._news.is_set() else self._watches.seen
 
     def report_at(self, revision: int) -> None:
-        """Tell the watcher as soon as it has got all changes up to `revision`. `next` then returns
-        a Change without events, unless one with events has said so."""
+        """Notify the watcher as soon as it has received all changes up to `revision`. `next` then
+        returns a Change without events, unless one with events has reached that revision."""
         self._asked = revision
         if not self.report():
             self._watches.reporting[self] = None
@@ -280,8 +281,8 @@ class Watch:
         return True
 
     def pass_on(self, first: int, last: int, encoded: list[Any] | None) -> None:
-        """Revisions `first` to `last` are new. If they are not encoded or cannot be sent now, or
-        some were read before, `next` reads."""
+        """Offer the new revisions `first` to `last` to a waiting watcher. If they are not encoded,
+        cannot be sent now, or were partly read already, wake `next` to read them instead."""
         if self._news is None or self._news.is_set():
             return  # it reads anyway
         if self._position < first:
@@ -292,8 +293,8 @@ class Watch:
         self._news.set()
 
     async def next(self) -> Any:
-        """The next revision with changes, or after a while how far the watch has come. Raises
-        Trimmed if it is too late, and CallFailed."""
+        """Return the next revision with changes, or a progress notification after an idle period.
+        Raises Trimmed if the watcher has fallen too far behind, and CallFailed."""
         self._current = None
         if self.admit is not None:
             await self.admit()
@@ -312,7 +313,7 @@ class Watch:
         return self._take()
 
     def next_if(self, is_wanted: Callable[[Any], bool]) -> Any:
-        """What `next` would return, if that has been read already and is wanted; else None."""
+        """Return the next change if it has already been read and is wanted, or else None."""
         return self._take() if self._changes and is_wanted(self._changes[0].data) else None
 
     def _take(self) -> Any:
@@ -321,7 +322,7 @@ class Watch:
         return change.data
 
     async def _has_news(self) -> bool:
-        """Wait for that, but not for long."""
+        """Wait up to PROGRESS_INTERVAL to be woken, and return whether that happened."""
         self._news = news = Signal(self._watches.crowd)
         try:
             with trio.move_on_after(PROGRESS_INTERVAL):
@@ -331,7 +332,7 @@ class Watch:
             self._news = None
 
     async def _read(self) -> None:
-        """The next changes, if there are any. One answer may only have looked at a part."""
+        """Read the next changes, if any. One page may cover only part of the history."""
         while self._position < self._watches.seen and not self._changes:
             self._watches.check_position(self._position)
             await self._read_page(self._position)

@@ -1,1 +1,1 @@
-"""Numbers for monitoring. `Metrics.collect` gathers them; families.py names them."""
+"""Prometheus metrics. `Metrics.collect` gathers them, and families.py lists them."""

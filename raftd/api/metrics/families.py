@@ -1,6 +1,6 @@
-"""All metrics, without the prefix raftd_, and `Samples`, which takes their values.
+"""The names and help texts of all metrics, without the prefix raftd_. `Samples` collects values.
 
-A released metric keeps its name, labels and meaning. No label has a key or a value of the store.
+A released metric keeps its name, labels and meaning. No label contains a key or value of the store.
 """
 
 from __future__ import annotations

@@ -50,7 +50,8 @@ class Metrics:
     async def collect(
         self, *, caller: Caller, timeout: float = 1.0
     ) -> tuple[list[Metric], ClusterStatus]:
-        """Works without a quorum. What is not known after `timeout` seconds is left out."""
+        """Return the metrics and the status. This works without a quorum. Values that are not
+        available within `timeout` seconds are omitted."""
         check(caller, Action.INSPECT)
         core = self._node.core
         samples = Samples(cluster_id=core.disk.identity.cluster_id.hex()[:8], node=self._node.name)
@@ -91,7 +92,7 @@ class Metrics:
     async def _add_store(
         self, samples: Samples, read: list[Workloads], caller: Caller, timeout: float
     ) -> None:
-        """A node that is not ready says nothing about the store, which may be long out of date."""
+        """Add readiness, and the store's data only if the node is ready, since it may be stale."""
         is_ready = False
         with trio.move_on_after(timeout), suppress(CallFailed):
             is_ready = await self._health.why_not_ready(caller=caller, timeout=timeout) is None

@@ -1,10 +1,10 @@
-"""How calls end. Each protocol translates its errors into these results, and counts them."""
+"""Request results for the metrics. Each protocol maps its errors to these, and counts them."""
 
 from __future__ import annotations
 
 OK = "ok"
 REJECTED = "rejected"
-"""The answer is no: the call is invalid, the key is missing, a comparison has failed."""
+"""A negative response: the call is invalid, the key is missing, or a comparison has failed."""
 DENIED = "denied"
 UNAVAILABLE = "unavailable"
 """The fault is the node's or the cluster's: no quorum, overload, a timeout, a bug."""
@@ -14,5 +14,5 @@ Results = dict[str, int]
 
 
 def no_results() -> Results:
-    """All begin at 0, because Prometheus' rate() misses the first value of a new series."""
+    """Return zeroed counters, because Prometheus' rate() misses the first value of a new series."""
     return dict.fromkeys((OK, REJECTED, DENIED, UNAVAILABLE), 0)

@@ -16,7 +16,7 @@ from raftd.scheduler.promise import Promise
 _DIRECTORIES = {"log": "wal", "snapshots": "snapshots", "state": "state"}
 
 Sizes = tuple[dict[str, int], int]
-"""Of the parts of the data directory, and of the free space."""
+"""The size of each part of the data directory, and the free space, in bytes."""
 
 
 class Usage:
@@ -24,7 +24,7 @@ class Usage:
         self._sizes: Promise[Sizes] | None = None
 
     async def add_to(self, samples: Samples, core: Core, timeout: float) -> None:
-        """What cannot be read in time is left out. A disk that hangs blocks only one thread."""
+        """Add the usage metrics that can be read in time. A hung disk blocks only one thread."""
 
         async def measure() -> Sizes:
             return await core.scheduler.in_thread(_sizes, core.disk.path)
