@@ -134,7 +134,10 @@ class NoSuchEntry(CallFailed):
     code = Code.NO_SUCH_ENTRY
 
     def __init__(self, index: int, first_index: int, last_index: int) -> None:
-        super().__init__(f"no entry {index}: this node's log has {first_index} to {last_index}")
+        super().__init__(
+            f"log entry {index} does not exist: this node's log has entries {first_index} to"
+            f" {last_index}"
+        )
         self.index = index
         self.first_index = first_index
         self.last_index = last_index
@@ -147,8 +150,8 @@ class NoSuchState(CallFailed):
 
     def __init__(self, index: int, first_index: int, last_index: int) -> None:
         super().__init__(
-            f"no state after entry {index}: this node has the states after entries {first_index} to"
-            f" {last_index}"
+            f"the state after entry {index} is not available: this node has the states after"
+            f" entries {first_index} to {last_index}"
         )
         self.index = index
         self.first_index = first_index

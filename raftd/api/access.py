@@ -88,7 +88,7 @@ class Action(Enum):
     READ = "read keys"
     WRITE = "write keys"
     COMPACT = "compact the history"
-    INSPECT = "see the log, snapshots, or others' leases"
+    INSPECT = "inspect the log, snapshots, or other users' leases"
     ADMINISTER = "administer the cluster"
 
 
@@ -102,9 +102,9 @@ def check(caller: Caller, action: Action, key: bytes = b"", *, prefix: bool = Fa
         return
     if key.startswith(PREFIX) or (prefix and PREFIX.startswith(key)):
         if caller.client:
-            raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for local users')
+            raise NotPermitted(f'only local users may access keys under "{PREFIX.decode()}"')
         if action is Action.WRITE:
-            raise NotPermitted(f'keys that begin with "{PREFIX.decode()}" are for root: use sudo')
+            raise NotPermitted(f'only root may write keys under "{PREFIX.decode()}": use sudo')
     if caller.client and action in _FOR_LOCAL_USERS:
         raise NotPermitted(f"a remote client may not {action.value}: use raftctl on a member")
     if action is Action.ADMINISTER:
@@ -130,7 +130,7 @@ def _denial(caller: Caller, what: str) -> CallFailed:
     """Return the error for a denied call. Clients treat a denial as final, so a node whose client
     list may be outdated reports that it is unavailable instead."""
     if caller.rights is not None and not caller.rights.is_current:
-        return Refused("this node has not caught up since its start", code=Code.UNAVAILABLE)
+        return Refused("this node has not caught up since it started", code=Code.UNAVAILABLE)
     return NotPermitted(f'the client "{caller.client}" may not {what}: see `raftctl clients`')
 
 

@@ -89,7 +89,7 @@ class Clients:
             left = max(0.0, deadline - trio.current_time())
             done = await self._store.txn(txn, caller=caller, timeout=left)
             if done.failed:
-                raise Refused(f'somebody else has just changed the client "{name}"; try again')
+                raise Refused(f'the client "{name}" was modified concurrently; try again')
             revision = done.revision
         if stored is not None:
             warnings += await outdated_members(self._node, name, revision, deadline)
@@ -101,21 +101,21 @@ class Clients:
             return password
         if features.refusal(features.RELEASE_0_3, self._node.feature_level):
             raise Refused(
-                "passwords need all members to run raftd 0.3.0 or later: see `raftctl status`",
+                "passwords require raftd 0.3.0 or later on all members: see `raftctl status`",
                 code=Code.NOT_UPGRADED,
             )
         return await self._node.core.scheduler.in_thread(password_hash.make, password)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
-        remedy = "make another with `raftctl clients key`"
+        remedy = "generate a new one with `raftctl clients key`"
         members = self._node.core.state.configuration.keys
         owners = {each: name for name, keys in members.items() for each in keys.certificates}
         owners |= {each: name for name, other in others.items() for each in other.certificates}
         for each in client.certificates:
             if each in owners:
-                raise Refused(f'this is the certificate of "{owners[each]}"; {remedy}')
+                raise Refused(f'this certificate already belongs to "{owners[each]}"; {remedy}')
         if port_tls.is_of_peers(client.certificates, self.peers_ca):
-            raise Refused(f"this certificate is from the members' CA; {remedy}")
+            raise Refused(f"this certificate was issued by the members' CA; {remedy}")
 
     async def remove(self, name: str, *, caller: Caller, timeout: float) -> tuple[bool, list[str]]:
         """Remove a client. Returns whether it existed, and warnings."""
@@ -230,7 +230,7 @@ async def _let_ports_look(deadline: float) -> None:
 def certificates_in(pem: str) -> tuple[bytes, ...]:
     """Return the client certificates (DER) in `pem`, without their CAs. Raises Invalid."""
     if len(pem) > MAX_CLIENT_BYTES:
-        raise Invalid(f"a client's certificates have at most {MAX_CLIENT_BYTES} bytes")
+        raise Invalid(f"a client's certificates must not exceed {MAX_CLIENT_BYTES} bytes")
     try:
         found = {each: x509.certificate(each) for each in x509.blocks(pem, "CERTIFICATE")}
         issuers = {each.issuer for each in found.values() if each.issuer != each.subject}
@@ -238,7 +238,9 @@ def certificates_in(pem: str) -> tuple[bytes, ...]:
         for der in own or (b"",):
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=der)
     except (ssl.SSLError, ValueError):
-        raise Invalid("the certificate is not valid; make one with `raftctl clients key`") from None
+        raise Invalid(
+            "the certificate is invalid; generate one with `raftctl clients key`"
+        ) from None
     return own
 
 
@@ -248,7 +250,7 @@ def _with_credentials(
     """Return `wanted` with the existing credentials that it does not replace. A client never gains
     a credential implicitly. `hashed` is None to keep the password. Raises Invalid, Refused."""
     if wanted.common_name and wanted.certificates:
-        raise Invalid("a client is known either by its certificates or by its common name")
+        raise Invalid("a client is identified by its certificates or by its common name, not both")
     old = before or Client()
     password = old.password if hashed is None else hashed
     certificates = () if wanted.common_name else wanted.certificates or old.certificates
@@ -256,7 +258,8 @@ def _with_credentials(
     has_name = not certificates and (wanted.common_name or had_name)
     if old.password and not (password or certificates or has_name):
         raise Refused(
-            f'"{name}" has only its password; give it a certificate or --common-name, or remove it'
+            f'the password is the only credential of "{name}"; give the client a certificate or'
+            " --common-name, or remove the client"
         )
     common_name = has_name and bool(password)
     return replace(wanted, certificates=certificates, password=password, common_name=common_name)
@@ -265,8 +268,8 @@ def _with_credentials(
 def _validate_name(name: str) -> None:
     if not is_name(name):
         raise Invalid(
-            f'a client\'s name has 1 to {MAX_NAME} printable characters, and is not "unnamed",'
-            ' "(imported)" or "plaintext@..."'
+            f"a client name must have 1 to {MAX_NAME} printable characters, and must not be"
+            ' "unnamed", "(imported)" or "plaintext@..."'
         )
 
 
@@ -274,17 +277,19 @@ def _validate(client: Client) -> None:
     if client.all == bool(client.read or client.write):
         raise Invalid("a client needs either prefixes to read or write, or all rights")
     if any(each.startswith(PREFIX) for each in (*client.read, *client.write)):
-        raise Invalid(f'keys that begin with "{PREFIX.decode()}" are not for remote clients')
+        raise Invalid(f'remote clients cannot access keys under "{PREFIX.decode()}"')
     if len(client.encode()) > MAX_CLIENT_BYTES:
-        raise Invalid(f"a client's certificates and prefixes have at most {MAX_CLIENT_BYTES} bytes")
+        raise Invalid(
+            f"a client's certificates and prefixes must not exceed {MAX_CLIENT_BYTES} bytes"
+        )
 
 
 def _warnings(name: str, client: Client, ports: dict[str, Port | None]) -> Iterator[str]:
     for member, port in ports.items():
         if port is not None and port.plaintext:
             yield (
-                f"{member} serves plaintext at {', '.join(port.plaintext)}: whoever reaches that"
-                " has all rights without a certificate; remove it from listen in [etcd]"
+                f"{member} serves plaintext at {', '.join(port.plaintext)}: anyone who can connect"
+                " has all rights without a certificate; remove the URL from listen in [etcd]"
             )
     known = [port for port in ports.values() if port is not None]
     has_ca = client.is_known_by_common_name and any(port.has_ca_file for port in known)
@@ -292,8 +297,8 @@ def _warnings(name: str, client: Client, ports: dict[str, Port | None]) -> Itera
         return
     if not client.password:
         yield (
-            f'"{name}" cannot connect yet: give its certificate file or --password, or set ca_file'
-            " in [etcd] to your own CA"
+            f'"{name}" cannot connect yet: specify its certificate file or --password, or set'
+            " ca_file in [etcd] to your own CA"
         )
     elif all(port.needs_certificate for port in known):
         yield (

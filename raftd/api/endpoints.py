@@ -42,7 +42,7 @@ class Endpoint(msgspec.Struct, frozen=True):
 def check_member(node: Node) -> None:
     """Raise Refused if the node was removed, because its state is permanently out of date."""
     if node.core.state.is_removed:
-        reason = f"{node.name} was removed from the cluster; ask another node"
+        reason = f"{node.name} was removed from the cluster; use another node"
         raise Refused(reason, code=Code.UNAVAILABLE)
 
 

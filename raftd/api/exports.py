@@ -114,10 +114,10 @@ class _File(io.FileIO):
 
     def write(self, data: Any) -> int:
         if not self.is_wanted:
-            raise OSError(errno.ECANCELED, "nobody waits for the copy")
+            raise OSError(errno.ECANCELED, "the copy was canceled")
         free, wanted, total = measure_space(self._directory, self._used_bytes)
         if total and free - len(data) < wanted:
-            raise OSError(errno.ENOSPC, "the node's disk would become low")
+            raise OSError(errno.ENOSPC, "the node's disk would run low on space")
         self._unsynced += len(data)
         if self._unsynced >= _SYNC_BYTES:
             self._unsynced = 0

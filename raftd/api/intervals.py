@@ -258,10 +258,10 @@ def _recalled(decided: Decided, done: Promise[_Done], answer: Promise[bytes]) ->
         recalled: Recalled = decode_answer(answer.result())
     except errors.CallFailed as error:
         if any(decided.counts):
-            text = f"the transaction was done as revision {decided.revision}"
+            text = f"the transaction was committed at revision {decided.revision}"
             done.fail(errors.OutcomeUnknown(f"{text}, but its results cannot be read: {error}"))
         elif isinstance(error, errors.Trimmed):
-            done.fail(errors.Busy("what the transaction has read was trimmed; try again"))
+            done.fail(errors.Busy("the revision that the transaction read was trimmed; try again"))
         else:
             done.fail(error)
     else:

@@ -29,8 +29,8 @@ LAST_TIMEOUT = 1.0
 TOLD_INTERVAL = 0.02
 """Seconds that a stopping node allows for sending the result to its clients."""
 TOLD_AT_ONCE = 128
-"""Sessions that hear of an answer in one turn of the event loop."""
-GONE = "it has ended, or was revoked"
+"""How many sessions are notified of a response in one turn of the event loop."""
+GONE = "it has expired or was revoked"
 
 
 class Keeper:

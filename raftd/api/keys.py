@@ -38,8 +38,8 @@ class Keys:
             raise Invalid(str(wrong)) from None
         if not self._node.has_own_keys:
             raise Invalid(
-                f"tcp:// or tls+tcp:// is missing, as in {url}; hosts join with a token only after"
-                " `raftctl members own-keys`"
+                f"tcp:// or tls+tcp:// is missing; use an address such as {url}. Hosts can join"
+                " with a token only after `raftctl members own-keys`"
             )
         report, token = await self._node.keys.joining.invite(
             change, dry_run=dry_run, force=force, timeout=timeout

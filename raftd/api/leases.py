@@ -82,7 +82,7 @@ class Leases:
     async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
         """Grant a lease. A TTL below `least_ttl_ms` is raised to that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
-            raise Invalid(f"a lease lasts 1 to {MAX_TTL_MS} ms")
+            raise Invalid(f"the TTL of a lease must be between 1 and {MAX_TTL_MS} ms")
         return await self._grant_new(LeaseGrant(max(ttl_ms, self.least_ttl_ms)), caller, timeout)
 
     async def _grant_new(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
@@ -260,7 +260,7 @@ class Leases:
             await self._node.core.scheduler.in_thread(self.files.make, lease)
         except OSError as error:
             await self._node.core.scheduler.in_thread(self.files.remove, lease)
-            raise Refused(f"cannot make a file for the session: {error.strerror}") from error
+            raise Refused(f"cannot create the session file: {error.strerror}") from error
 
     def resume_locked(self) -> None:
         """Resume the sessions whose files an earlier daemon process has left locked. Until its

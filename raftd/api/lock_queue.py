@@ -67,8 +67,8 @@ class LockQueue:
                 session.lose("its key was deleted")
         elif allowed != holders and (known is None or known.before):
             session.lose(
-                f"others let {allowed} have the lock at a time, and this one {holders}:"
-                " all must give the same number"
+                f"other clients allow {allowed} holders of this lock, but this client allows"
+                f" {holders}: all must specify the same number"
             )
         elif known is None or min(before, known.before) < FRONT:
             session.move(Place(before, token))

@@ -77,7 +77,7 @@ class Locks:
                 try:
                     token = await self._join(lock, session, value_of(process, holders), caller)
                 except CallFailed as error:
-                    session.lose(f"it cannot wait for the lock: {error}")
+                    session.lose(f"cannot queue for the lock: {error}")
                 else:
                     await self._follow(lock, session, token, holders)
 

@@ -68,7 +68,7 @@ class Members:
             RevokeCertificates(revoked), dry_run=False, force=False, timeout=timeout
         )
         if report.index is None:
-            raise Refused(report.refused or "nothing was done")
+            raise Refused(report.refused or "nothing was changed")
         return report.index
 
     async def _about_encryption(self, change: Change, name: str, report: ChangeReport) -> list[str]:
@@ -94,8 +94,8 @@ class Members:
             )
         if leaves:
             warnings.append(
-                f"the certificate of {name} remains valid until you run, where ca.key is, `raftd"
-                f" certificates --revoke {name}`, then `raftctl members revoke crl.pem`"
+                f"the certificate of {name} remains valid. On the host that has ca.key, run"
+                f" `raftd certificates --revoke {name}`, then `raftctl members revoke crl.pem`"
             )
         return warnings
 

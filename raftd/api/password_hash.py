@@ -32,10 +32,12 @@ def is_usable(hashed: str) -> bool:
 def make(password: str) -> str:
     """Return a hash of the password with a new salt. Raises Invalid."""
     if not 0 < len(password.encode()) <= MAX_BYTES or "\0" in password:
-        raise Invalid(f"a password has 1 to {MAX_BYTES} bytes, and no NUL")
+        raise Invalid(f"a password must have 1 to {MAX_BYTES} bytes and must not contain NUL")
     hashed = _crypt(password, None)
     if not is_usable(hashed):
-        raise Refused("this system's libcrypt has no bcrypt; install libxcrypt 4 or later")
+        raise Refused(
+            "this system's libcrypt does not support bcrypt; install libxcrypt 4 or later"
+        )
     return hashed
 
 
@@ -74,4 +76,4 @@ def _library() -> tuple[Any, Any]:
             continue
         library.crypt_rn.restype = library.crypt_gensalt_rn.restype = text
         return library, ctypes.create_string_buffer
-    raise Refused("passwords need the library libcrypt (libxcrypt); run: apt install libcrypt1")
+    raise Refused("passwords require libcrypt (libxcrypt); run `apt install libcrypt1`")

@@ -120,7 +120,7 @@ class Proposals:
         with trio.move_on_at(deadline) as wait:
             await self._node.until_feature_level(OnBehalfOfClient.feature_level)
         if wait.cancelled_caught:
-            raise errors.Busy("this node is behind the leader; ask another node")
+            raise errors.Busy("this node is behind the leader; use another node")
         return await self._send_for_client(command, caller, deadline - trio.current_time())
 
     def _needs_wrapping(self, command: BaseCommand, is_guarded: bool) -> bool:
@@ -149,7 +149,7 @@ class Proposals:
             elif (found := queries.decode_answer(answer.result())).code and not self._has_level:
                 result.fail(refusal(found.code, found.reason))
             elif (left := deadline - trio.current_time()) <= 0:
-                result.fail(errors.Busy("earlier writes were not checked in time"))
+                result.fail(errors.Busy("timed out waiting for earlier writes to be checked"))
             else:
                 self._send(command, caller, left, is_guarded).when_done(result.follow)
 

@@ -39,7 +39,7 @@ class Renewal:
         self._tick = tick
         self._outcome: Promise[tuple[float, KeepAliveResponse]] = Promise()
         self._latest: Promise[KeepAliveResponse] | None = None
-        self._failure = "the cluster has not responded in time"
+        self._failure = "timed out waiting for the cluster to respond"
         self._pause = trio.CancelScope()
         """Cancelled when there is an outcome, or when the latest attempt has failed."""
 

@@ -239,11 +239,13 @@ class _Reading(msgspec.Struct, frozen=True):
             self.node.core.scheduler.at(min(now + _RETRY_INTERVAL, self.deadline), self.begin)
         elif not any(decided.counts):  # it has changed nothing, so it can fail like a read
             if isinstance(error, errors.Trimmed):
-                error = errors.Busy("what the transaction has read was trimmed; try again")
+                error = errors.Busy("the revision that the transaction read was trimmed; try again")
             self.done.fail(error)
         elif may_pass:
-            text = f"the transaction was done as revision {decided.revision}, but the time was over"
-            self.done.fail(errors.OutcomeUnknown(f"{text} before its keys were read: {error}"))
+            text = f"the transaction was committed at revision {decided.revision}, but the call"
+            self.done.fail(
+                errors.OutcomeUnknown(f"{text} timed out before its keys were read: {error}")
+            )
         else:
             self.done.set(Outcome(decided.revision, decided.failed[0], (), str(error)))
 
@@ -277,7 +279,7 @@ def _page(answer: bytes, revision: int) -> Items:
     (page,) = pages.pages
     if page.applied_index < revision:
         raise errors.Refused(
-            f"there is no revision {revision} yet: the newest is {page.applied_index}",
+            f"revision {revision} does not exist yet: the newest is {page.applied_index}",
             code=errors.Code.FUTURE_REVISION,
         )
     return page

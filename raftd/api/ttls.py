@@ -23,9 +23,11 @@ def check_session(ttl_ms: int, reserve_ms: int, election_ms: int) -> None:
     """Raise Invalid if an election could leave a session less than `reserve_ms`, the time that its
     client needs to stop."""
     if not MIN_TTL_MS <= ttl_ms <= LONG_TTL_MS:
-        raise Invalid(f"the TTL of a session is 1 to 60 s, not {ttl_ms / 1000:g} s")
+        raise Invalid(f"the TTL of a session must be 1 to 60 s, not {ttl_ms / 1000:g} s")
     if not 0 <= reserve_ms < ttl_ms:
-        raise Invalid(f"the time to stop must be from 0 to less than the TTL, {ttl_ms / 1000:g} s")
+        raise Invalid(
+            f"the time to stop must be at least 0 and less than the TTL ({ttl_ms / 1000:g} s)"
+        )
     if _fits(ttl_ms, reserve_ms, election_ms):
         return
     if not election_ms:

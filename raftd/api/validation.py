@@ -25,7 +25,7 @@ def validate(command: BaseCommand) -> None:
         if (problem := problem_with(command)) is not None:
             raise Invalid(problem)
     elif isinstance(command, commands.Read | commands.DeletePrefix | transacting.Step):
-        raise Invalid("this operation is only for transactions")
+        raise Invalid("this operation is only allowed in a transaction")
     if isinstance(command, commands.Compact):
         validate_numbers(command)
     else:

@@ -102,7 +102,7 @@ async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) 
             assert session.until_ms / 1000 < trio.current_time()
             assert not await exists(leader, session.id)
             cluster.network.heal()
-            with pytest.raises(errors.LeaseLost, match="it has ended, or was revoked"):
+            with pytest.raises(errors.LeaseLost, match="it has expired or was revoked"):
                 await session.next()
 
 

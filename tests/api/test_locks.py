@@ -335,7 +335,7 @@ async def test_several_can_have_a_lock_at_a_time(autojump_clock: MockClock, tmp_
                     await Store(host.node).txn(txn, caller=Caller(USER), timeout=5)
                 ).succeeded == is_held
             async with queueing(host, holders=9) as other:
-                with pytest.raises(errors.LeaseLost, match="others let 2 have the lock at a time"):
+                with pytest.raises(errors.LeaseLost, match="other clients allow 2 holders"):
                     while True:
                         await other.next()
                 assert other.place is None

@@ -70,7 +70,7 @@ async def test_the_past(store: Store, node: FakeNode) -> None:
         (2, b"2", 6),
         (1, b"1", 5),
     ]
-    with pytest.raises(errors.Refused, match="there is no revision 4 yet: the newest is 3"):
+    with pytest.raises(errors.Refused, match="revision 4 does not exist yet: the newest is 3"):
         await store.get(b"a", revision=4, caller=Caller(0), timeout=1)
     assert node.stale[-1] is False, "another node may have it"
     await store.change(Trim(2), caller=Caller(0), timeout=1)
@@ -114,7 +114,7 @@ async def test_only_administrators_change_keys_of_raftd(
     store: Store, operation: Put | Delete | DeletePrefix | Txn
 ) -> None:
     txn = Txn((), (Put(b"a", b"1"), operation))
-    with pytest.raises(errors.NotPermitted, match="for root"):
+    with pytest.raises(errors.NotPermitted, match="only root may write"):
         await store.txn(txn, caller=Caller(SOMEBODY), timeout=1)
     if isinstance(operation, Put):
         with pytest.raises(errors.NotPermitted):

@@ -249,7 +249,7 @@ async def test_a_client_gains_no_credential_unasked(autojump_clock, tmp_path, mo
         assert not (await one.add()).is_known_by_common_name
         assert not (await one.add(password=None)).is_known_by_common_name
         assert (await one.add(Client(), "another")).write == APP.write
-        with pytest.raises(Refused, match="has only its password"):
+        with pytest.raises(Refused, match="password is the only credential"):
             await one.add(password="")
         with pytest.raises(Invalid, match="needs either prefixes"):
             await one.add(Client(), name="new")
@@ -259,7 +259,7 @@ async def test_a_client_gains_no_credential_unasked(autojump_clock, tmp_path, mo
         assert (await one.add(name="named")).is_known_by_common_name
         assert (await one.add(password="", name="named")).encode() == b'{"write":["L2FwcC8="]}'
         monkeypatch.setattr(Node, "feature_level", features.RELEASE_0_2)
-        with pytest.raises(Refused, match=r"all members to run raftd 0\.3\.0"):
+        with pytest.raises(Refused, match=r"raftd 0\.3\.0 or later on all members"):
             await one.add()
 
 

@@ -72,7 +72,7 @@ async def test_it_is_refused_before_the_disk_is_low(autojump_clock, saving):
     saving.disk.f_bavail = saving.disk.f_blocks // 10 + 500_000
     code, text = await saving.call("Snapshot")
     assert (code, nameless_files(saving)) == (8, [])
-    assert "disk would become low" in text
+    assert "disk would run low on space" in text
 
 
 async def test_it_needs_all_rights(autojump_clock, port):

@@ -176,7 +176,7 @@ async def test_a_transaction_waits_for_a_busy_node_until_its_time_is_over(
             hasty, patient = (
                 store.txn(SWAP, caller=Caller(0), timeout=each) for each in (5, PATIENT)
             )
-            with pytest.raises(OutcomeUnknown, match="done as revision 3, but the time was over"):
+            with pytest.raises(OutcomeUnknown, match="at revision 3, but the call timed out"):
                 await hasty
         assert (await patient).results[0].items[0].modified == 3
 
@@ -231,7 +231,7 @@ async def test_a_leader_that_applies_nothing_accepts_only_so_many_bytes(
                 )
                 await trio.sleep(0.1)
         assert len(follower.store.answers(leader.name)) == 10
-        with pytest.raises(Busy, match="earlier writes still wait"):
+        with pytest.raises(Busy, match="earlier writes are waiting"):
             await puts[10]
         await puts[9]
         assert await leader.put("a", "") == Changed(13, True)
