@@ -1,13 +1,13 @@
-"""The Python library for programs that use the store.
+"""Python client for raftd's key-value store, with transactions, watches, leases and locks.
 
     >>> from raftd.client import Client
     >>> with Client() as client:
     ...     client.put("app/mode", "blue")
     Written(revision=15, existed=False)
 
-`AsyncClient` has the same methods for asyncio and trio, and needs anyio. Nothing else here needs
-more than the standard library. A name is imported when it is first used, so raftctl, which needs
-only a part of this package, starts quickly.
+`AsyncClient` offers the same methods for asyncio and trio, and requires anyio. Everything else uses
+only the standard library. Names are imported on first use, so that raftctl, which needs only part
+of this package, starts quickly.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`AsyncClient`: the same as `Client`, for asyncio and trio. It needs anyio."""
+"""`AsyncClient`: the asynchronous version of `Client`, for asyncio and trio. Requires anyio."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ from raftd.client.watching import AsyncWatch
 
 
 class AsyncClient:
-    """Reads and writes the store through a node on this host, and lets other tasks run meanwhile.
+    """Asynchronous client for the key-value store, connected to a node on this host.
 
-    Its methods are those of `Client`, which describes them. Tasks may share a client: each call has
-    a connection to itself. A write that is cancelled may have been done, or may still be done.
+    The arguments and methods are the same as those of `Client`, and are documented there. Tasks can
+    share a client, because each call uses its own connection. A canceled write may already have
+    been applied, or may still be applied later.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class AsyncClient:
         )
 
     async def lease(self, ttl: float, *, timeout: float | None = None) -> AsyncLease:
-        """Write `async with await client.lease(30) as lease`."""
+        """Create a lease. Usage: `async with await client.lease(30) as lease`."""
         return AsyncLease(self._pool, await self._pool.do(calls.grant(ttl), timeout))
 
     async def session(
@@ -131,7 +132,7 @@ class AsyncClient:
         reserve: float | None = None,
         timeout: float | None = None,
     ) -> AsyncSession:
-        """Write `async with await client.session() as session`."""
+        """Open a session. Usage: `async with await client.session() as session`."""
         return await AsyncSession.open(self._pool, reserve, timeout, ttl=ttl)
 
     async def lock(
@@ -144,11 +145,11 @@ class AsyncClient:
         reserve: float | None = None,
         timeout: float | None = None,
     ) -> AsyncLock:
-        """Write `async with await client.lock("backup") as lock`."""
+        """Acquire a lock. Usage: `async with await client.lock("backup") as lock`."""
         return await AsyncLock.take(self._pool, name, holders, wait, reserve, timeout, ttl)
 
     async def aclose(self) -> None:
-        """Close all connections but those of watches. The next call opens a new one."""
+        """Close idle connections. Watches and sessions stay open, and the next call reconnects."""
         await self._pool.aclose()
 
     async def __aenter__(self) -> Self:

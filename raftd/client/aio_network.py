@@ -1,6 +1,6 @@
-"""`AnyioNetwork`: lets other tasks run while a client waits, with asyncio and trio.
+"""`AnyioNetwork`: non-blocking socket I/O for `AsyncClient`, on asyncio or trio.
 
-There are no tasks in the background. A call that is cancelled closes its connection.
+It starts no background tasks. A canceled call closes its connection.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from raftd.client.connection import RECEIVE_BYTES, Connection, why_not_connected
 from raftd.client.deadline import Deadline
 
 MAX_CALLS = 64
-"""Further calls of the same client wait, so that thousands of tasks leave connections to others."""
+"""Concurrent calls per client. Further calls wait, so that a program with thousands of tasks does
+not use up the daemon's connections."""
 
 
 class AnyioNetwork:
@@ -24,7 +25,7 @@ class AnyioNetwork:
         self._room = anyio.Semaphore(MAX_CALLS)
 
     async def connect(self, path: str, deadline: Deadline) -> Connection:
-        """Raises NoDaemon, NotAdmitted, TimedOut."""
+        """Connect to the socket at `path`. Raises NoDaemon, NotAdmitted, TimedOut."""
         stream = None
         with anyio.move_on_after(deadline.left()):
             try:

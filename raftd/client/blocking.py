@@ -1,8 +1,8 @@
-"""For programs that block while they wait: `run`, `BlockingNetwork`, and raftctl's connection.
+"""Blocking I/O for `Client` and raftctl: `run`, `BlockingNetwork` and `BlockingConnection`.
 
-The client library is written once, with `async`. It waits only in the methods of a stream and a
-network. The ones here block, so a coroutine that uses them never pauses, and `run` returns its
-result without an event loop.
+The client library is written once, with `async`, and waits only in the methods of a stream or a
+network. The implementations in this module block, so a coroutine that uses them never suspends, and
+`run` can return its result without an event loop.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 _MAX_FILES = 2
 _LONGEST_WAIT = 1.0
-"""Seconds. If Ctrl-C comes just before a wait, Python only notices it afterwards."""
+"""Seconds. If Ctrl-C arrives just before a blocking call, Python notices it only afterward."""
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -38,7 +38,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 class BlockingNetwork:
     async def connect(self, path: str, deadline: Deadline) -> Connection:
-        """Raises NoDaemon, NotAdmitted, TimedOut."""
+        """Connect to the socket at `path`. Raises NoDaemon, NotAdmitted, TimedOut."""
         return Connection(path, _Stream(self._open(path, deadline)))
 
     def _open(self, path: str, deadline: Deadline) -> socket.socket:
@@ -55,9 +55,10 @@ class BlockingNetwork:
 
 
 class BlockingConnection:
-    """For one call at a time. `timeout` (seconds) bounds connecting and, anew, each whole call.
+    """A blocking connection to the daemon, for one call at a time.
 
-    Raises as `Connection` does.
+    `timeout` (seconds) applies separately to connecting and to each call. The methods raise the
+    same exceptions as those of `Connection`.
     """
 
     def __init__(self, path: str | os.PathLike[str], timeout: float = 5.0) -> None:
@@ -66,7 +67,7 @@ class BlockingConnection:
         self._connection = run(BlockingNetwork().connect(self._path, self._deadline()))
 
     def call(self, method: str, parameters: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """Return the reply's parameters."""
+        """Call a method and return the parameters of its reply."""
         return run(self._connection.call(method, parameters, self._deadline()))
 
     def stream(
@@ -76,10 +77,10 @@ class BlockingConnection:
         *,
         reply_timeout: float | None = None,
     ) -> Iterator[dict[str, Any]]:
-        """Yield the parameters of each reply to a call with "more". `reply_timeout` bounds the wait
-        for each of them; None: no bound.
+        """Call a method with "more", and yield the parameters of each reply.
 
-        A stream that is left before its end closes the connection.
+        `reply_timeout` limits the wait for each reply; None waits indefinitely. Abandoning the
+        iterator before the last reply closes the connection.
         """
         is_complete = False
         try:
@@ -154,7 +155,7 @@ class _Stream:
 
 
 def received_now(connected: socket.socket) -> bytes | None:
-    """What a socket that does not block has received. See `Stream.receive_now`."""
+    """Return the pending data of a non-blocking socket. See `Stream.receive_now`."""
     try:
         return connected.recv(RECEIVE_BYTES)
     except BlockingIOError:
@@ -166,8 +167,8 @@ def received_now(connected: socket.socket) -> bytes | None:
 def _connect(path: str, deadline: Deadline) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        # When the daemon's queue of new connections is full, the kernel lets in those that block in
-        # connect(2), in their order. With Python's own timeout it would not block, but fail.
+        # When the daemon's listen backlog is full, the kernel admits clients that block in
+        # connect(2), in order. With Python's own timeout, connect would fail instead of blocking.
         _let_block(connection, deadline.left())
         connection.connect(path)
         _let_block(connection, None)
@@ -182,7 +183,7 @@ def _connect(path: str, deadline: Deadline) -> socket.socket:
 
 
 def _let_block(connection: socket.socket, seconds: float | None) -> None:
-    """The kernel's timeout for connecting and sending: socket(7), SO_SNDTIMEO."""
+    """Set the kernel's timeout for connecting and sending: SO_SNDTIMEO in socket(7)."""
     microseconds = 0 if seconds is None else max(1, int(seconds * 1e6))
     timeval = struct.pack("@ll", *divmod(microseconds, 10**6))
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeval)

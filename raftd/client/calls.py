@@ -1,6 +1,6 @@
-"""The typed calls on the store, without IO: each function returns a `Call` to make.
+"""Typed requests to the store, without I/O: each function builds a `Call`.
 
-Its methods `answer` and `refused` turn the daemon's reply into a value, or raise CallFailed.
+`Call.answer` and `Call.refused` convert the daemon's reply into a value, or raise CallFailed.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ PAGE = 1000
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
-    """`changes`: the call may change something, so it must not be made twice."""
+    """A Varlink request, and the function `read` that parses its reply.
+
+    `changes` is true if the call can modify the store, so it must not be sent twice.
+    """
 
     method: str
     parameters: Parameters
@@ -48,13 +51,13 @@ class Call(Generic[T]):
     changes: bool = False
 
     def within(self, seconds: float | None) -> Parameters:
-        """The parameters, with a time limit for the daemon."""
+        """Return the parameters with `timeout_ms` added, for a client that waits `seconds`."""
         if seconds is None:
             return self.parameters
         return self.parameters | {"timeout_ms": daemon_timeout_ms(seconds)}
 
     def answer(self, parameters: Parameters) -> T:
-        """Raises ProtocolViolation if the daemon's answer is not as the interface says."""
+        """Parse a reply. Raises ProtocolViolation if it does not match the interface."""
         try:
             return self.read(parameters)
         except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
@@ -63,7 +66,7 @@ class Call(Generic[T]):
             raise violation from None
 
     def refused(self, error: CallError) -> T:
-        """Raises the exception for the program, unless the error is an answer, too."""
+        """Raise the exception for an error reply. NotFound is not a failure, and returns None."""
         if error.name == f"{KV}.NotFound":
             return self.answer({"item": None})
         raise explain(error, self.method) from None
@@ -71,7 +74,7 @@ class Call(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class KeysPage:
-    """Some of the keys of a range, as of `revision`."""
+    """One page of a range, as of `revision`."""
 
     items: tuple[Item, ...]
     more: bool
@@ -80,7 +83,7 @@ class KeysPage:
 
 @dataclass(frozen=True, slots=True)
 class PastPage:
-    """Some events, the newest first."""
+    """One page of history, newest event first."""
 
     events: tuple[Event, ...]
     more: bool
@@ -126,7 +129,7 @@ def history(key: Text, *, prefix: bool, before: int | None, limit: int | None) -
 
 
 def watch(key: Text, *, prefix: bool, after: int | None) -> Call[Change]:
-    """The call that begins a watch. A reply has one change, or says how far there is none."""
+    """Build the call that starts a watch. Each reply has one change, or only reports progress."""
     return Call(f"{KV}.Watch", _given(key=wire(key), prefix=prefix, after=after), _change)
 
 
@@ -137,12 +140,13 @@ def txn(transaction: Txn) -> Call[Outcome]:
 
 def grant(ttl: float) -> Call[Held]:
     parameters = {"ttl_ms": round(ttl * 1000)}
-    # If it is made twice, nobody uses the first one, and it ends.
+    # Safe to retry: a duplicate lease is never used, and expires.
     return Call(f"{LEASES}.Grant", parameters, _held)
 
 
 def keep_alive(lease: int, *, grace: bool = False) -> Call[Held]:
-    """`grace` asks for 10 s more than the TTL. Daemons without direct leases refuse it."""
+    """Build a renewal. `grace` requests 10 s more than the TTL; daemons that do not support direct
+    leases reject it."""
     return Call(f"{LEASES}.KeepAlive", _given(lease=lease, grace=grace), _held)
 
 
@@ -152,9 +156,11 @@ def revoke(lease: int) -> Call[bool]:
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """What a session is for: a lock, which so many `holders` may have at a time. `process` tells
-    people who waits for it. raftd/varlink/interfaces/io.raftd.Leases.varlink explains `file` and
-    `keep`."""
+    """A session's request for a lock, which up to `holders` sessions can hold at a time.
+
+    `process` identifies the requester to administrators. For `file` and `keep`, see
+    raftd/varlink/interfaces/io.raftd.Leases.varlink.
+    """
 
     lock: Text
     process: str
@@ -170,7 +176,8 @@ def session(
     ttl: float | None = None,
     reserve: float = 0.0,
 ) -> Call[Held]:
-    """The call that begins a session within some seconds. Each reply says until when it lasts."""
+    """Build the call that opens or resumes a session within `seconds`. Each reply reports until
+    when the session is valid."""
     parameters = _given(
         resume=resume, timeout_ms=None if seconds is None else daemon_timeout_ms(seconds)
     )
@@ -186,18 +193,18 @@ def session(
 
 
 def wire(text: Text) -> str:
-    """A key or a value as the socket has it, in base64."""
+    """Encode a key or a value as base64, its form on the socket."""
     data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
     return b2a_base64(data, newline=False).decode()
 
 
 def text(key: Text) -> str:
-    """A key as the calls return it."""
+    """Convert a key to `str`, the form in which calls return keys."""
     return key if isinstance(key, str) else key.decode("utf-8", "surrogateescape")
 
 
 def _given(**parameters: Any) -> Parameters:
-    """Those that the caller has chosen: the interface's own defaults are None and False."""
+    """Return the parameters without those that are None or False, the interface's defaults."""
     return {
         name: value
         for name, value in parameters.items()

@@ -1,8 +1,8 @@
-"""`Connection`: one connection to a daemon's socket. Calls in, parameters of replies out.
+"""`Connection`: sends calls and receives replies on one connection to the daemon's socket.
 
-A program may block while it waits, or run other tasks. Only the `Stream` below a connection knows
-which: raftd.client.blocking has one, and raftd.client.aio_network the other. raftctl starts with
-this module, so it imports little.
+Only the underlying `Stream` knows whether waiting blocks the thread (raftd.client.blocking) or lets
+other tasks run (raftd.client.aio_network). raftctl imports this module at startup, so keep its
+imports light.
 """
 
 from __future__ import annotations
@@ -23,37 +23,38 @@ MAX_PATH_BYTES = 107
 RECEIVE_BYTES = 1 << 16
 
 Meanwhile = Callable[[], float]
-"""Does a blocking program's urgent work during a slow call. Returns the seconds until it must be
-called again."""
+"""Callback that does a blocking program's urgent work during a slow call. It returns the seconds
+until it must be called again."""
 _SLOW_S = 0.02
-"""A call that takes longer than this is slow."""
+"""Seconds that a call waits before it first calls `Meanwhile`."""
 
 
 class Stream(Protocol):
-    """Bytes to and from a daemon. Its methods raise TimedOut.
+    """A byte stream to and from the daemon. Its methods raise TimedOut.
 
-    `files` are descriptors that the daemon has sent. Only a program that blocks can receive them.
+    `files` holds the file descriptors that the daemon has sent. Only the blocking implementation
+    can receive them.
     """
 
     files: list[int]
 
     async def send(self, data: bytes, deadline: Deadline) -> bool:
-        """Returns False if the daemon has hung up."""
+        """Send all of `data`. Return False if the daemon has closed the connection."""
         ...
 
     async def receive(self, deadline: Deadline) -> bytes:
-        """Returns nothing at the end."""
+        """Wait for data and return it, or b"" at the end of the stream."""
         ...
 
     def receive_now(self) -> bytes | None:
-        """What has arrived, nothing at the end, or None if it would have to wait."""
+        """Return pending data, b"" at the end of the stream, or None if reading would block."""
         ...
 
     async def aclose(self) -> None: ...
 
 
 class Connection:
-    """For one call at a time.
+    """A Varlink connection that carries one call at a time.
 
     After any exception but CallError the connection is closed, because its state is unknown.
     """
@@ -72,7 +73,7 @@ class Connection:
         deadline: Deadline,
         meanwhile: Meanwhile | None = None,
     ) -> dict[str, Any]:
-        """Return the reply's parameters.
+        """Call a method and return the parameters of its reply.
 
         Raises CallError, Disconnected, TimedOut, ProtocolViolation.
         """
@@ -98,20 +99,20 @@ class Connection:
         *,
         more: bool = False,
     ) -> None:
-        """Send a call, and leave its replies to `receive`."""
+        """Send a call without waiting for a reply. Use `receive` to read the replies."""
         self._sent = False
         if self._is_closed:
             raise Disconnected(self._path, "this connection has been closed")
         _, data = self._protocol.call(method, parameters, more=more)
         try:
-            # If the daemon has hung up, it may have said why before: `receive` reads that.
+            # The daemon may have sent an error before it hung up. `receive` reads that error.
             self._sent = await self._stream.send(data, deadline)
         except BaseException:
             await self.aclose()
             raise
 
     async def receive(self, deadline: Deadline) -> Reply:
-        """Return the next reply. After TimedOut, it can still be waited for.
+        """Return the next reply. After TimedOut, the caller can wait for the same reply again.
 
         Raises CallError, Disconnected, TimedOut, ProtocolViolation.
         """
@@ -124,7 +125,7 @@ class Connection:
         return _unless_failed(reply)
 
     def receive_now(self) -> Reply | None:
-        """Return the next reply if it has arrived. Raises as `receive` does."""
+        """Return the next reply if it has arrived, or else None. Raises like `receive`."""
         while (reply := self._protocol.next_reply()) is None:
             data = self._stream.receive_now()
             if data is None:
@@ -138,12 +139,12 @@ class Connection:
         self._protocol.receive(data)
 
     def take_files(self) -> list[int]:
-        """Descriptors that have come with the replies. They belong to the caller."""
+        """Return the file descriptors that came with the replies. The caller now owns them."""
         files, self._stream.files = self._stream.files, []
         return files
 
     def is_idle(self) -> bool:
-        """True if the next call can use this connection: the daemon has not closed it."""
+        """Return whether the connection can be reused: the daemon has not closed it."""
         return self._stream.receive_now() is None
 
     async def aclose(self) -> None:

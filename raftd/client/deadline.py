@@ -1,4 +1,4 @@
-"""`Deadline`: how long a program still waits for the daemon."""
+"""`Deadline`: the time at which a client stops waiting for the daemon."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Deadline:
         self._at = None if timeout is None else time.monotonic() + timeout
 
     def left(self) -> float | None:
-        """Seconds that are left, more than 0. Raises TimedOut."""
+        """Return the remaining seconds (more than 0), or None without a limit. Raises TimedOut."""
         if self._at is None:
             return None
         left = self._at - time.monotonic()

@@ -1,6 +1,6 @@
-"""`delete`: one call, or several for a prefix with more keys than a transaction can change.
+"""`delete`: removes a key or a prefix, in batches if one transaction cannot change that many keys.
 
-`Steps` makes those calls, in the same way as the classes in paging.py.
+`Steps` builds the call for each batch, like the classes in paging.py.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ async def delete(pool: Pool, key: Text, prefix: bool, timeout: float | None) -> 
     try:
         return await pool.do(calls.delete(key, prefix=prefix), timeout)
     except Refused as error:
-        # An earlier release gives no code. If it had another reason, it refuses a step too.
+        # Earlier releases send no code. If the cause was something else, the first batch fails too.
         if not prefix or error.code not in {Code.TOO_MANY_KEYS, Code.REFUSED}:
             raise
     steps = Steps(key, STEP)

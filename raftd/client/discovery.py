@@ -1,7 +1,7 @@
-"""`find`: the socket that the caller or RAFTD_SOCKET names, or else the only one on this host.
+"""Locates the daemon's socket: the one given by the caller or RAFTD_SOCKET, or the only local one.
 
-Sockets are /run/raftd/NODE/raftd.sock for the system's nodes, and raftd/NODE/raftd.sock in the
-user's runtime directory for a user's own. (No pathlib: it takes 5 ms to import.)
+System nodes listen on /run/raftd/NODE/raftd.sock, and a user's own nodes on raftd/NODE/raftd.sock
+in the user's runtime directory. This module avoids pathlib, which takes 5 ms to import.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _NAME = re.compile(r"(?!\.{1,2}\Z)[A-Za-z0-9._-]{1,63}\Z")
 
 
 class SeveralDaemons(CallFailed):
-    """There is more than one daemon. `ways` has an option and its value to choose each of them."""
+    """More than one daemon runs on this host. `ways` has an (option, value) pair to select each."""
 
     def __init__(self, paths: list[str]) -> None:
         names = [path.split("/")[-2] for path in paths]
@@ -33,9 +33,9 @@ class SeveralDaemons(CallFailed):
 
 
 def find(node: str | None = None, socket: str | None = None) -> str:
-    """The path of a daemon's socket: `socket` itself, or that of `node`, or that of the only one.
+    """Return `socket` if given, or else the socket of `node`, RAFTD_SOCKET, or the only local one.
 
-    Raises NoDaemon, SeveralDaemons, NotAdmitted, and ValueError if `node` cannot be a name.
+    Raises NoDaemon, SeveralDaemons, NotAdmitted, and ValueError if `node` is not a valid name.
     """
     if socket is not None:
         return socket
@@ -45,13 +45,14 @@ def find(node: str | None = None, socket: str | None = None) -> str:
 
 
 def nodes() -> list[str]:
-    """The names of the nodes that have a socket in one of the default directories."""
+    """Return the names of the nodes that have a socket in one of the default directories."""
     return sorted({name for name, _ in _sockets()})
 
 
 def user_directory() -> str:
-    """Where the sockets of this user's own nodes are: platformdirs.user_runtime_dir("raftd"), but
-    without that library."""
+    """Return the directory with the sockets of this user's own nodes.
+
+    It equals platformdirs.user_runtime_dir("raftd"), without depending on that library."""
     user = os.geteuid()
     for directory in (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{user}"):
         if _belongs_to(directory, user):
@@ -60,7 +61,7 @@ def user_directory() -> str:
 
 
 def _belongs_to(directory: str, user: int) -> bool:
-    """Others cannot have put a socket of their own there."""
+    """Return whether `directory` is private to `user`, so nobody else can plant a socket in it."""
     try:
         found = os.lstat(directory)
     except OSError:
@@ -83,7 +84,7 @@ def _of_node(node: str) -> str:
 
 def _the_only_one() -> str:
     found = [path for _, path in _sockets()]
-    # Users who may not use the system's nodes can only mean their own.
+    # A user without access to the system's nodes can only mean one of their own.
     usable = [path for path in found if os.access(path, os.W_OK, effective_ids=True)] or found
     if len(usable) > 1:
         raise SeveralDaemons(usable)
@@ -94,7 +95,7 @@ def _the_only_one() -> str:
 
 
 def _demand_permission() -> None:
-    """Raises NotAdmitted if there may be daemons in a directory that this user cannot read."""
+    """Raise NotAdmitted if this user cannot read a directory that may contain sockets."""
     for directory in _directories():
         try:
             os.listdir(directory)  # noqa: PTH208
@@ -105,8 +106,10 @@ def _demand_permission() -> None:
 
 
 def _sockets() -> Iterator[tuple[str, str]]:
-    """(node, socket), the system's first. A socket in a directory that this user cannot read is
-    included: the call then fails with "not permitted", which is the real reason."""
+    """Yield (node, socket) pairs, system nodes first.
+
+    A socket in a directory that this user cannot read is included, so that the call fails with the
+    real cause, NotAdmitted."""
     for directory in _directories():
         try:
             names = sorted(os.listdir(directory))  # noqa: PTH208 - names are all we want

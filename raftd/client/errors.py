@@ -1,4 +1,4 @@
-"""Why a call has no answer. raftd.errors has the reasons that the cluster itself gives."""
+"""Client-side errors, such as timeouts. Errors that the cluster reports are in raftd.errors."""
 
 from __future__ import annotations
 
@@ -9,13 +9,14 @@ from raftd.errors import CallFailed, LeaseLost, NotPermitted
 
 
 class NoAnswer(CallFailed):
-    """`sent`: the daemon has got the whole call, so it may have been done."""
+    """The call got no valid reply. If `sent` is true, the daemon received the whole call and may
+    have executed it."""
 
     sent = False
 
 
 class NoDaemon(NoAnswer):
-    """No daemon uses the socket at `path`, for this `reason`."""
+    """No daemon is reachable on the socket at `path`. `reason` explains why."""
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(f"no raftd at {path}: {reason}")
@@ -24,11 +25,11 @@ class NoDaemon(NoAnswer):
 
 
 class Disconnected(NoDaemon):
-    """The daemon closed the connection before its answer was complete."""
+    """The daemon closed the connection before its reply was complete."""
 
 
 class NotAdmitted(NoAnswer, NotPermitted):
-    """The mode of the socket, or of a directory above it, does not let this user in."""
+    """The permissions of the socket, or of a parent directory, deny this user access."""
 
     def __init__(self, path: str) -> None:
         super().__init__(
@@ -39,7 +40,7 @@ class NotAdmitted(NoAnswer, NotPermitted):
 
 
 class TimedOut(NoAnswer):
-    """There was no complete answer in the time for the call, or no change for a watch."""
+    """The timeout expired while waiting for a reply, for a change on a watch, or for a lock."""
 
     def __init__(self, path: str, timeout: float, missing: str = "answer") -> None:
         super().__init__(f"no {missing} from {path} within {timeout:g} s")
@@ -48,15 +49,15 @@ class TimedOut(NoAnswer):
 
 
 class ProtocolViolation(NoAnswer):
-    """What has arrived is not a Varlink reply, or not the one that belongs to the call."""
+    """The daemon sent data that is not a Varlink reply, or a reply that does not match the call."""
 
 
 class SessionLost(LeaseLost):
-    """The session is over, or so nearly that the program must stop to rely on it."""
+    """The session has ended or is about to expire. The program must stop relying on it."""
 
 
 class CallError(CallFailed):
-    """A Varlink error, with its full name: the daemon's answer to a call that it did not do."""
+    """A Varlink error reply. `name` is the error's fully qualified name."""
 
     def __init__(self, name: str, parameters: Mapping[str, Any] | None = None) -> None:
         super().__init__(name)

@@ -1,9 +1,9 @@
-"""`AsyncLease` and `AsyncSession`: what a program holds until a time on its own clock.
+"""`AsyncLease` and `AsyncSession`: leases whose expiry the program tracks on its own clock.
 
-Nobody else gets the same thing before that time, which is `until`. The clock is CLOCK_BOOTTIME,
-which goes on while the machine sleeps. Silence of the daemon is not a loss, so a session never
-closes its connection in order to try again: that would give the lease back. If the daemon closes
-it, because it is restarted, the session resumes its lease on a new connection.
+Nobody else gets what the lease protects before the time `until`. The clock is CLOCK_BOOTTIME, which
+keeps running while the host is suspended. An unresponsive daemon does not mean that the lease is
+lost, so a session never closes its connection to retry: that would revoke the lease. If the daemon
+closes the connection because it restarts, the session resumes its lease on a new connection.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ MIN_TTL_S, MAX_TTL_S = 1.0, 60.0
 RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
 LOOK_S = 1.0
-"""How often a program that waits looks at the clock. The machine may have slept meanwhile."""
+"""Seconds between clock checks while waiting, because the host may have been suspended."""
 _SESSION = calls.session(None)
 
 
@@ -41,12 +41,12 @@ def boot_time() -> float:
 
 
 def tick(ttl: float) -> float:
-    """One second, or less in proportion if the TTL is shorter than usual, as in the daemon."""
+    """Return the daemon's tick for `ttl`: 1 s, scaled down for a TTL shorter than the default."""
     return min(1.0, ttl / SESSION_TTL_S)
 
 
 class AsyncLease:
-    """The methods are described at `Lease`."""
+    """The asynchronous version of `Lease`, which documents the methods."""
 
     def __init__(self, pool: Pool, held: Held) -> None:
         self._pool = pool
@@ -83,7 +83,7 @@ class AsyncLease:
 
 
 class AsyncSession:
-    """The methods are described at `Session`. `open` makes one."""
+    """The asynchronous version of `Session`, which documents the methods. Create it with `open`."""
 
     def __init__(
         self, pool: Pool, connection: Connection, held: Held, reserve: float, wish: Wish | None
@@ -95,10 +95,11 @@ class AsyncSession:
         self._reserve = reserve
         self._owner = os.getpid()
         self._lost: str | None = None
+        """Why the session was lost, or None while it is valid. Only the first reason is kept."""
         self._is_cut = False
-        """The daemon has ended the connection."""
+        """The stream of replies has ended. Unless the session is lost, it must be resumed."""
         self._is_behind = False
-        """The last reply was too old when it was read, so a newer one must be on its way."""
+        """The last reply had already expired when it was read, so wait briefly for a newer one."""
         self._is_listening = False
 
     @classmethod
@@ -111,8 +112,9 @@ class AsyncSession:
         resume: int | None = None,
         ttl: float | None = None,
     ) -> Self:
-        """Begin a session, or `resume` the one with this lease, which keeps its TTL. Raises
-        CallFailed."""
+        """Open a session, or resume the one with the lease `resume`, which keeps its TTL.
+
+        Raises CallFailed."""
         reserve = _checked_reserve(reserve, ttl)
         seconds = pool.timeout if timeout is None else timeout
         deadline = pool.deadline(seconds)
@@ -191,7 +193,7 @@ class AsyncSession:
         await self.aclose()
 
     def _take_news(self) -> None:
-        """Read what has arrived, without waiting."""
+        """Process the replies that have already arrived, without waiting."""
         try:
             while not self._is_cut and (reply := self._connection.receive_now()) is not None:
                 self._take(reply)
@@ -201,10 +203,10 @@ class AsyncSession:
             self._is_cut = True
 
     async def _listen(self, seconds: float) -> None:
-        """Take the next reply, if it comes in this time. If necessary, connect first."""
+        """Wait up to `seconds` for the next reply and process it. Reconnect first if necessary."""
         if self._lost is not None:
             return
-        if self._is_listening:  # another task does it
+        if self._is_listening:  # another task is already reading
             await self._pool.sleep(min(seconds, PAUSE_S))
             return
         self._is_listening = True
@@ -224,20 +226,21 @@ class AsyncSession:
             self._is_listening = False
 
     async def _resume(self) -> None:
-        """Ask a daemon that was restarted to keep the same lease alive. It answers later."""
+        """Ask a restarted daemon to resume the same lease. Do not wait for its reply."""
         await self._connection.aclose()
         call = calls.session(self.id, wish=self._wish)
         self._connection = await self._pool.begin(call, self._pool.deadline(self._look_s))
         self._is_cut = False
 
     def _take(self, reply: Reply) -> None:
-        """A restarted daemon can report an earlier `until` than its predecessor. Both are valid."""
+        """Record a reply, keeping the latest `until`: a restarted daemon can report an earlier time
+        than its predecessor did, and both are valid."""
         held, until = _SESSION.answer(reply.parameters), self._held.until
         self._held = held if held.until >= until else replace(held, until=until)
         self._is_behind = self._held.until <= boot_time()
 
     def _refused(self, error: CallError) -> None:
-        """The daemon has ended the session, or cannot resume it yet."""
+        """Handle an error reply: the daemon has ended the session, or cannot resume it yet."""
         self._is_cut = True
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
@@ -253,7 +256,7 @@ class AsyncSession:
 
 
 def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
-    """Raises ValueError."""
+    """Validate `reserve` and `ttl`, and return the reserve or its default. Raises ValueError."""
     if ttl is not None and not MIN_TTL_S <= ttl <= MAX_TTL_S:
         raise ValueError(f"ttl is {MIN_TTL_S:g} to {MAX_TTL_S:g} seconds, not {ttl!r}")
     if reserve is None:
@@ -266,8 +269,9 @@ def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
 
 
 async def _give_back(pool: Pool, lease: int, owner: int) -> None:
-    """Revoke a lease that its process, `owner`, no longer needs. If that fails, the lease ends by
-    itself when its time is over. A child of that process revokes nothing."""
+    """Revoke a lease that the process `owner` no longer needs. Do nothing in a forked child.
+
+    Failures are ignored, because the lease then expires after its TTL."""
     if os.getpid() == owner:
         with pool.shield(), suppress(CallFailed):
             await pool.do(calls.revoke(lease), REVOKE_TIMEOUT_S)

@@ -1,8 +1,8 @@
-"""`AsyncLock`: a session that waits for a lock, and then has it until it is over.
+"""`AsyncLock`: a session that queues for a lock and then holds it until the session ends.
 
-The lock comes with a token, which is larger for each later holder. If the daemon is restarted, the
-session still has its place in the queue, and so the same token. Another one means that somebody has
-deleted its key, and perhaps that somebody else has the lock.
+The lock comes with a fencing token, which increases with each new holder. If the daemon restarts,
+the session keeps its place in the queue, and therefore its token. A different token means that
+somebody deleted the session's key, so another program may hold the lock.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from raftd.client.values import Text
 
 
 def this_process() -> str:
-    """What `raftctl locks` shows of the holder, besides its user and host."""
+    """Return the PID and program name, which `raftctl locks` shows next to the user and host."""
     program = os.path.basename(sys.argv[0] or sys.executable)  # noqa: PTH119 - pathlib needs 0.6 MB
     return f"{os.getpid()} {program}"
 
 
 class AsyncLock(AsyncSession):
-    """The methods are described at `Lock`."""
+    """The asynchronous version of `Lock`, which documents the methods."""
 
     _token = 0
 
@@ -41,7 +41,9 @@ class AsyncLock(AsyncSession):
         timeout: float | None,
         ttl: float | None = None,
     ) -> Self:
-        """Raises CallFailed, and so TimedOut if others have it for longer than `wait` seconds."""
+        """Open a session and acquire the lock.
+
+        Raises CallFailed, in particular TimedOut if the lock is not free within `wait` seconds."""
         lock = await cls.open(pool, reserve, timeout, Wish(name, this_process(), holders), ttl=ttl)
         is_held = False
         try:
@@ -54,7 +56,7 @@ class AsyncLock(AsyncSession):
         return lock
 
     def take_files(self) -> list[int]:
-        """The descriptors that the daemon has sent if the lock is wanted with a file."""
+        """Return the file descriptors that the daemon sent, if `Wish.file` requested them."""
         return self._connection.take_files()
 
     @property
@@ -63,13 +65,13 @@ class AsyncLock(AsyncSession):
 
     @property
     def waiting(self) -> int | None:
-        """How many others are before it; None: not known yet."""
+        """The number of sessions ahead in the queue, or None if unknown or if the lock is held."""
         return self._held.waiting
 
     async def acquire(self, seconds: float | None) -> bool:
-        """Wait for the lock, for so long at most. Returns whether it is held now.
+        """Wait up to `seconds` for the lock (None: indefinitely), and return whether it is held.
 
-        With 0 seconds, it only waits until the daemon knows whether the lock is free. Raises
+        With 0 seconds, wait only until the daemon knows whether the lock is free. Raises
         SessionLost."""
         began = time.monotonic()
         while not self._token:

@@ -1,4 +1,4 @@
-"""Long answers come in pages: `Keys` and `Past` make the calls for them, one after the other.
+"""Pagination: `Keys` and `Past` build the successive calls that read a long result.
 
 while (call := keys.next_call()) is not None:
     items = keys.take(ANSWER)
@@ -13,7 +13,7 @@ from raftd.client.values import Event, Item, Text
 
 
 class Keys:
-    """The keys that begin with `prefix`. All pages show them as of the same revision."""
+    """Pages through the keys that begin with `prefix`. All pages are read at the same revision."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Keys:
 
 
 class Past:
-    """The changes of `key`, or of all keys that begin with it, the newest first."""
+    """Pages through the changes of `key`, or of all keys with that prefix, newest first."""
 
     def __init__(self, key: Text, *, prefix: bool, before: int | None, limit: int | None) -> None:
         self._key = key
@@ -75,9 +75,8 @@ class Past:
         self._more = page.more
         if page.events:
             self._before = page.events[-1].revision
-        events = page.events[
-            : self._left
-        ]  # more may have come: those of one revision come together
+        # A page can exceed the limit, because the events of one revision are never split.
+        events = page.events[: self._left]
         if self._left is not None:
             self._left -= len(events)
             self._more &= self._left > 0

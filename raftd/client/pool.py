@@ -1,7 +1,7 @@
-"""`Pool`: makes calls, and repeats them if that is safe.
+"""`Pool`: a connection pool that sends calls and retries them when that is safe.
 
-Each call has a connection to itself while it lasts, so none waits for another, and threads or tasks
-can share a pool.
+Each call has exclusive use of a connection while it runs, so calls do not wait for each other, and
+threads or tasks can share a pool.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ class Network(Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
     def shield(self) -> AbstractContextManager[object]:
-        """A context in which calls are made although the program's task is cancelled."""
+        """Return a context that protects the calls inside it from task cancellation."""
         ...
 
     def room(self, deadline: Deadline) -> AbstractAsyncContextManager[None]:
-        """The context of one call. It may have to wait before it begins."""
+        """Return the context for one call. Entering it can wait, to limit concurrent calls."""
         ...
 
 
 class Pool:
-    """`timeout` (seconds) is for calls without one of their own."""
+    """Connections to one daemon. `timeout` (seconds) is the default for its calls."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Pool:
     async def do(
         self, call: Call[T], timeout: float | None = None, meanwhile: Meanwhile | None = None
     ) -> T:
-        """Return the answer to a call. Raises CallFailed."""
+        """Send a call, retry it if that is safe, and return its result. Raises CallFailed."""
         deadline = self.deadline(self.timeout if timeout is None else timeout)
         async with self._network.room(deadline):
             while True:
@@ -78,8 +78,7 @@ class Pool:
                         meanwhile()
 
     async def stream(self, call: Call[T], deadline: Deadline | None = None) -> Connection:
-        """Make a call that has many replies. Returns the connection that they come from, which
-        belongs to the caller."""
+        """Start a streaming call, with retries. Return its connection, which the caller owns."""
         deadline = deadline or self.deadline(self.timeout)
         while True:
             try:
@@ -88,7 +87,7 @@ class Pool:
                 await self._pause(error, deadline, changes=False)
 
     async def begin(self, call: Call[T], deadline: Deadline) -> Connection:
-        """The same with only one attempt."""
+        """Start a streaming call like `stream`, but without retries."""
         connection = await self._connect(deadline)
         await connection.send(call.method, call.parameters, deadline, more=True)
         return connection
@@ -105,10 +104,10 @@ class Pool:
         has_connected = self._has_connected
         await self.sleep(pause_after(error, deadline, changes=changes, has_connected=has_connected))
         if deadline.is_within(0):
-            raise error  # it says more than TimedOut
+            raise error  # more informative than TimedOut
 
     async def _connect(self, deadline: Deadline) -> Connection:
-        """Take a connection that nobody uses, or open one. Raises CallFailed."""
+        """Reuse an idle connection, or open a new one. Raises CallFailed."""
         if self._process != os.getpid():  # a child must not use the connections of its parent
             self._process = os.getpid()
             await self.aclose()

@@ -1,12 +1,12 @@
-"""`Position`: what a watch has delivered, and what it has to ask next, without IO.
+"""`Position`: tracks what a watch has delivered and which call it needs next, without I/O.
 
-A watch follows a stream of changes. It remembers the last revision that it has seen, so a new
-stream goes on after it. There are two reasons to read the keys instead: the watch begins, or the
-daemon has deleted the history that the stream needs.
+A watch follows a stream of changes. It remembers the last revision that it has seen, so that a new
+stream can resume after that revision. In two cases it reads the current keys instead (a resync): it
+was opened with `current`, or the history that the stream needs has been trimmed.
 
-    position.newest()       the call with which a watch from now begins: pass its answer to `begin`
-    position.next_call()    the calls that read the keys: pass each answer to `read`
-    position.stream()       the call for the stream: pass each reply to `follow`
+    position.newest()       the call that finds the current revision: pass its result to `begin`
+    position.next_call()    the calls that read the keys: pass each result to `read`
+    position.stream()       the call that opens the stream: pass each reply to `follow`
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from raftd.errors import Trimmed
 
 
 class Position:
-    """`after`: the revision after which the first change comes; None: the newest one.
+    """The state of one watch.
 
-    `current`: begin with a resync.
+    The watch delivers the changes after the revision `after`, or after the current revision if
+    `after` is None. With `current`, it starts with a resync.
     """
 
     def __init__(self, key: Text, *, prefix: bool, after: int | None, current: bool) -> None:
@@ -36,7 +37,7 @@ class Position:
             self._resync()
 
     def newest(self) -> Call[KeysPage] | None:
-        """The call that finds the newest revision, or None if that is not needed."""
+        """Return the call that finds the current revision, or None if it is not needed."""
         if self._revision is not None or self._keys is not None:
             return None
         return calls.keys(self._key, limit=1)
@@ -45,11 +46,11 @@ class Position:
         self._revision = page.revision
 
     def next_call(self) -> Call[KeysPage] | None:
-        """The call that reads the next keys, or None if there is nothing to read."""
+        """Return the call that reads the next page of a resync, or None outside a resync."""
         return None if self._keys is None else self._keys.next_call()
 
     def read(self, page: KeysPage) -> Change | None:
-        """Returns the resync when the last keys have been read."""
+        """Add a page to the resync. Return the resync after the last page, and None before."""
         assert self._keys is not None
         self._found += self._keys.take(page)
         if self._keys.next_call() is not None:
@@ -61,11 +62,11 @@ class Position:
         return Change(page.revision, tuple(events), resync=True)
 
     def stream(self) -> Call[Change]:
-        """The call for the changes after the last one."""
+        """Return the call that streams the changes after the last revision seen."""
         return calls.watch(self._key, prefix=self._prefix, after=self._revision)
 
     def follow(self, change: Change) -> Change | None:
-        """Returns the change if it brings something new."""
+        """Advance the position. Return the change if it has new events, or else None."""
         assert self._revision is not None
         if change.revision <= self._revision:
             return None
@@ -73,9 +74,9 @@ class Position:
         return change if change.events else None
 
     def refused(self, error: CallError) -> None:
-        """The stream has ended with an error. If history was trimmed, the keys are read next.
+        """Handle an error that ended the stream: start a resync if the history was trimmed.
 
-        Raises CallFailed after any other error.
+        Raises CallFailed for any other error.
         """
         failure = explain(error, self.stream().method)
         if not isinstance(failure, Trimmed):

@@ -1,4 +1,4 @@
-"""`Protocol`: the client's side of one Varlink connection, without IO.
+"""`Protocol`: the client side of one Varlink connection, without I/O.
 
     number, data = protocol.call("io.raftd.KV.Get", {"key": "YQ=="})      send `data`
     protocol.receive(data)                                                what has arrived
@@ -9,10 +9,10 @@ A message is one JSON object followed by a NUL byte (https://varlink.org/Method-
     call   {"method": "io.raftd.KV.Get", "parameters": {...}, "more": true}
     reply  {"parameters": {...}, "continues": true}   or   {"error": "io.raftd.KV.NotFound", ...}
 
-A server answers calls in their order. So a reply belongs to the oldest call that is not answered
-yet, and a call with "more", which may have replies for ever, needs a connection of its own.
+A server replies to calls in order, so each reply belongs to the oldest unanswered call. A call with
+"more" can receive replies indefinitely, and therefore needs a dedicated connection.
 
-raftctl starts with this module, so it imports little.
+raftctl imports this module at startup, so keep its imports light.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ PROTOCOL_ERROR = f"{NODE}.ProtocolError"
 TOO_MANY_CONNECTIONS = f"{NODE}.TooManyConnections"
 
 MAX_MESSAGE_BYTES = 4 << 20
-"""The daemon accepts no longer call."""
+"""The largest call that the daemon accepts."""
 MAX_REPLY_BYTES = 128 << 20
-"""The largest entry that a log can hold fits, in base64."""
+"""Large enough for the largest possible log entry, encoded as base64."""
 _MARGIN_S = 0.5
 
 
 class Reply(NamedTuple):
-    """`call` is the number of the call that is answered. `error` is empty if it was done."""
+    """A reply to the call with the number `call`. `error` is empty on success."""
 
     call: int
     parameters: dict[str, Any]
@@ -55,7 +55,7 @@ class Reply(NamedTuple):
 
 
 class Protocol:
-    """After ProtocolViolation, nothing more can be known about this connection: close it."""
+    """Encodes calls and matches replies to them. Close the connection after ProtocolViolation."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -66,7 +66,7 @@ class Protocol:
     def call(
         self, method: str, parameters: Mapping[str, Any] | None = None, *, more: bool = False
     ) -> tuple[int, bytes]:
-        """The number of a new call, and the bytes to send. `more`: ask for a stream of replies."""
+        """Return the number of a new call and the bytes to send. `more` requests a stream."""
         message: dict[str, Any] = {"method": method, "parameters": dict(parameters or {})}
         if more:
             message["more"] = True
@@ -78,7 +78,7 @@ class Protocol:
         self._buffer += data
 
     def next_reply(self) -> Reply | None:
-        """The next reply that has arrived completely. Raises ProtocolViolation."""
+        """Return the next complete reply, or None if there is none. Raises ProtocolViolation."""
         end = self._buffer.find(b"\0", self._searched)
         if end < 0:
             self._searched = len(self._buffer)
@@ -103,13 +103,14 @@ class Protocol:
 
 
 def daemon_timeout_ms(seconds: float) -> int:
-    """The time limit to give the daemon if the client waits for `seconds`: a little less, so that
-    the daemon can still say why a call was not done."""
+    """Return the daemon's timeout for a client that waits `seconds`.
+
+    It is slightly shorter, so that the daemon can still report why a call failed."""
     return max(1, round((seconds - min(_MARGIN_S, seconds / 5)) * 1000))
 
 
 def _parse(message: bytes) -> tuple[str | None, dict[str, Any], bool]:
-    """The error, the parameters, and whether more replies follow."""
+    """Return a reply's error name, its parameters, and whether more replies follow."""
     try:
         reply = json.loads(message)
     except (ValueError, RecursionError):

@@ -1,6 +1,6 @@
-"""`explain`: the exception for a call that the daemon answered with an error.
+"""`explain`: converts an error reply from the daemon into an exception.
 
-The exception's text says what went wrong and what to do, for whoever reads the program's log.
+The exception's message says what went wrong and what to do, for whoever reads the program's log.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ LOOK = "it may still be done: read the key before you try again"
 
 
 def explain(error: CallError, method: str) -> errors.CallFailed:
-    """The program gets this exception for `error`, the answer to `method`."""
+    """Return the exception to raise for `error`, the daemon's reply to `method`."""
     name = error.name.removeprefix(f"{protocol.KV}.").removeprefix(f"{protocol.LEASES}.")
     make = _EXCEPTIONS.get(name)
     if make is None:

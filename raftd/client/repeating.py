@@ -1,8 +1,8 @@
-"""`pause_after`: whether a call that got no answer is made again, or what its program is told.
+"""`pause_after`: the retry policy for calls that got no reply.
 
-The daemon may be restarted while programs use it. So a call is made again, until its time is over,
-if it was certainly not done or changes nothing. A client that has never reached a daemon fails at
-once, because it probably looks for it in the wrong place.
+The daemon can restart while programs use it. A call is therefore retried until its deadline if it
+is read-only or was certainly not executed. A client that has never reached the daemon fails
+immediately, because it probably has the wrong socket path.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ PAUSE_S = 0.05
 def pause_after(
     error: NoAnswer, deadline: Deadline, *, changes: bool, has_connected: bool
 ) -> float:
-    """The seconds to wait before the next attempt. Raises an exception if there must be none.
+    """Return the seconds to wait before the next attempt, or raise if the call must not be retried.
 
-    `changes`: the call may change something. `has_connected`: the client has reached the daemon.
+    `changes` is true if the call can modify the store. `has_connected` is true if the client has
+    reached the daemon before.
     """
     if error.sent and changes:
         raise OutcomeUnknown(f"{error}; {LOOK}") from error

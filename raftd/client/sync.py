@@ -1,4 +1,4 @@
-"""`Client`: reads and writes the store through a node on this host, and waits for each answer."""
+"""The blocking API: `Client`, and the `Watch`, `Lease`, `Session` and `Lock` that it returns."""
 
 from __future__ import annotations
 
@@ -30,13 +30,18 @@ from raftd.client.watching import AsyncWatch
 
 
 class Client:
-    """Finds the socket as raftctl does: `socket`, `node`, RAFTD_SOCKET, or the only one there is.
+    """Blocking client for the key-value store, connected to a node on this host.
 
-    `timeout` is the number of seconds for each call; every call can have its own. Threads may share
-    a client, and a process may use it after a fork: each call has a connection to itself.
+    The client finds the node as raftctl does. It uses the first of these that is set: the path
+    `socket`, the name `node`, and the environment variable RAFTD_SOCKET. Otherwise, it uses the
+    only node on this host. It connects on the first call.
 
-    All exceptions are subclasses of CallFailed. After OutcomeUnknown a write may have been done, or
-    may still be done. After any other exception, nothing was changed.
+    `timeout` is the default time limit for each call, in seconds. A method's own `timeout`
+    overrides it. Threads can share a client, and a child process can use it after a fork, because
+    each call uses its own connection.
+
+    A failed call raises a subclass of CallFailed. After OutcomeUnknown, a write may have been
+    applied, or may still be applied later. After any other subclass, nothing was changed.
     """
 
     def __init__(
@@ -56,7 +61,11 @@ class Client:
         lease: LeaseOf | None = None,
         timeout: float | None = None,
     ) -> Written:
-        """Set a key. `lease`: a lease, a session, or its id. The key is deleted when that ends."""
+        """Set `key` to `value`.
+
+        `lease` is a Lease, a Session or a lease ID. The key is deleted when that lease expires or
+        is revoked.
+        """
         return run(self._pool.do(calls.put(key, value, lease), timeout))
 
     def get(
@@ -67,17 +76,19 @@ class Client:
         stale: bool = False,
         timeout: float | None = None,
     ) -> Item | None:
-        """Read a key, or None if it does not exist.
+        """Return the Item for `key`, or None if the key does not exist.
 
-        `revision`: as it was then. `stale`: what this node has, even without a quorum.
+        With `revision`, read the key as it was at that revision. Reads are linearizable by default.
+        With `stale`, read this node's local copy, which needs no quorum but can be out of date.
         """
         return run(self._pool.do(calls.get(key, revision, stale=stale), timeout))
 
     def delete(self, key: Text, *, prefix: bool = False, timeout: float | None = None) -> Deleted:
-        """Delete a key, or all keys that begin with `key`. They need not exist.
+        """Delete `key`, or with `prefix`, all keys that begin with it. A missing key is no error.
 
-        Up to 10,000 keys are deleted atomically. More are deleted in steps, and `timeout` holds for
-        each. If a later step fails, the exception is OutcomeUnknown.
+        Up to 10,000 keys are deleted atomically. A larger number is deleted in batches, and
+        `timeout` applies to each batch. If a batch after the first fails, this raises
+        OutcomeUnknown.
         """
         return run(deleting.delete(self._pool, key, prefix, timeout))
 
@@ -90,9 +101,10 @@ class Client:
         stale: bool = False,
         timeout: float | None = None,
     ) -> Iterator[Item]:
-        """Yield the keys that begin with `prefix`, sorted by their bytes, all as of one revision.
+        """Yield an Item for each key that begins with `prefix`, in byte order, up to `limit` items.
 
-        They are read in pages, and `timeout` holds for each page.
+        The keys are read in pages, all at the same revision. `timeout` applies to each page. For
+        `revision` and `stale`, see `get`.
         """
         keys = Keys(prefix, limit=limit, revision=revision, stale=stale)
         while (call := keys.next_call()) is not None:
@@ -107,9 +119,10 @@ class Client:
         limit: int | None = None,
         timeout: float | None = None,
     ) -> Iterator[Event]:
-        """Yield the changes of a key, or of all keys that begin with `key`, the newest first.
+        """Yield an Event for each past change of `key`, newest first, up to `limit` events.
 
-        `before`: only those of earlier revisions.
+        With `prefix`, include all keys that begin with `key`. With `before`, include only changes
+        before that revision.
         """
         past = Past(key, prefix=prefix, before=before, limit=limit)
         while (call := past.next_call()) is not None:
@@ -123,9 +136,10 @@ class Client:
         *,
         timeout: float | None = None,
     ) -> Outcome:
-        """Do all operations in `then` if all comparisons are true, and else those in `otherwise`.
+        """Run an atomic transaction: `then` if all comparisons are true, or else `otherwise`.
 
-        No other write comes in between. The outcome is true if the comparisons were.
+        No other write can happen between the comparisons and the operations. The returned Outcome
+        is true if all comparisons were true.
         """
         return run(self._pool.do(calls.txn(Txn(compare, then, otherwise)), timeout))
 
@@ -138,17 +152,23 @@ class Client:
         current: bool = False,
         timeout: float | None = None,
     ) -> Watch:
-        """Iterate over the changes of a key, or of all keys that begin with `key`.
+        """Return an iterator over the changes of `key`, or with `prefix`, of all keys under it.
 
-        The first change is the next one after the `with` block begins; with `after`, the first one
-        after that revision; with `current`, a resync, which has the keys that exist.
-        `timeout`: raise TimedOut if there is no change for so long; the iteration can go on then.
+        By default, the watch delivers the changes made after its `with` block is entered. With
+        `after`, it delivers the changes after that revision. With `current`, the first Change is a
+        resync, which contains all matching keys that exist.
+
+        With `timeout`, the iterator raises TimedOut if no change arrives for that many seconds. You
+        can continue iterating afterward. Without `timeout`, it waits indefinitely.
         """
         position = Position(key, prefix=prefix, after=after, current=current)
         return Watch(AsyncWatch(self._pool, position, timeout))
 
     def lease(self, ttl: float, *, timeout: float | None = None) -> Lease:
-        """Make a lease for `ttl` seconds. Less than the cluster's least becomes that."""
+        """Create a lease that expires after `ttl` seconds, unless you call its `keep_alive`.
+
+        A `ttl` below the cluster's minimum is raised to that minimum.
+        """
         return Lease(AsyncLease(self._pool, run(self._pool.do(calls.grant(ttl), timeout))))
 
     def session(
@@ -158,14 +178,16 @@ class Client:
         reserve: float | None = None,
         timeout: float | None = None,
     ) -> Session:
-        """Begin a session: a lease that the daemon keeps alive as long as this program runs.
+        """Open a session: a lease that the daemon renews for as long as this program runs.
 
-        `reserve` is the number of seconds that the program needs to stop its work: 1 by default, at
-        most 10. It gets SessionLost so long before the session is over.
+        `ttl` is how long the session survives a failure of this host: 1 to 60 seconds, 15 by
+        default.
 
-        `ttl` is how long the session outlasts a failure of this host: 1 to 60 seconds instead of
-        15. Then `reserve` may be up to two thirds of it; if it leaves too little time for a
-        renewal, this raises Invalid. Its default shrinks in proportion to a shorter `ttl`.
+        `reserve` is the time that the program needs to stop its work. `Session.check` and
+        `Session.wait` raise SessionLost that many seconds before the session expires. The default
+        is 1 second, and proportionally less for a `ttl` below 15. Without `ttl`, the maximum is 10
+        seconds. With `ttl`, it is at most two thirds of `ttl`, and this method raises Invalid if
+        `reserve` leaves too little time for a renewal.
         """
         return Session(run(AsyncSession.open(self._pool, reserve, timeout, ttl=ttl)))
 
@@ -179,16 +201,19 @@ class Client:
         reserve: float | None = None,
         timeout: float | None = None,
     ) -> Lock:
-        """Wait until this program has the lock `name`. Only one in the cluster can have it, or so
-        many `holders`, if all give the same number.
+        """Wait for the cluster-wide lock `name`, and return it once it is acquired.
 
-        Raises TimedOut if it has not got it after `wait` seconds; with 0, if it is not free now.
-        The other arguments are those of `session`.
+        By default, one program at a time can hold the lock. `holders` allows that many concurrent
+        holders; all programs must pass the same number.
+
+        Raises TimedOut if the lock is not acquired within `wait` seconds. With `wait=0`, that
+        happens if the lock is not free now. Without `wait`, this method waits indefinitely. For the
+        other arguments, see `session`.
         """
         return Lock(run(AsyncLock.take(self._pool, name, holders, wait, reserve, timeout, ttl)))
 
     def close(self) -> None:
-        """Close the connections of calls that are over. Watches and sessions go on."""
+        """Close idle connections. Watches and sessions stay open, and the next call reconnects."""
         run(self._pool.aclose())
 
     def __enter__(self) -> Self:
@@ -199,11 +224,11 @@ class Client:
 
 
 class Watch:
-    """An iterator over changes: each revision once and in order. It never ends by itself.
+    """An endless iterator over changes, which delivers each revision once and in order.
 
-    If the connection is lost, it goes on after the last change. If the history that it needs was
-    trimmed meanwhile, the next change is a resync. It has a connection to itself, which the end of
-    the `with` block closes.
+    After a lost connection, the watch resumes after the last change that it delivered. If the
+    history that it needs has been trimmed in the meantime, the next Change is a resync. The watch
+    uses its own connection, which is closed when the `with` block exits.
     """
 
     def __init__(self, watch: AsyncWatch) -> None:
@@ -227,10 +252,10 @@ class Watch:
 
 
 class Lease:
-    """The keys that were put with it are deleted when it ends. That is never before `until`, and
-    soon after it.
+    """A lease that the program renews itself, with `keep_alive`. `Client.lease` creates it.
 
-    The end of a `with` block revokes the lease. Without one it ends in time.
+    The keys that were put with the lease are deleted when it expires or is revoked. It expires soon
+    after `until`, and never before. Exiting a `with` block revokes the lease.
     """
 
     def __init__(self, lease: AsyncLease) -> None:
@@ -242,25 +267,25 @@ class Lease:
 
     @property
     def ttl(self) -> float:
-        """How long it lasts after each `keep_alive`, in seconds."""
+        """The lease's lifetime after each `keep_alive`, in seconds."""
         return self._lease.ttl
 
     @property
     def until(self) -> float:
-        """Until when it certainly lasts, in seconds: time.clock_gettime(time.CLOCK_BOOTTIME)."""
+        """The earliest time at which the lease can expire, in seconds on time.CLOCK_BOOTTIME."""
         return self._lease.until
 
     @property
     def remaining(self) -> float:
-        """The seconds that are left until then."""
+        """The seconds left before `until`."""
         return self._lease.remaining
 
     def keep_alive(self, *, timeout: float | None = None) -> None:
-        """Start its time again. Raises LeaseLost if it has ended."""
+        """Renew the lease for another `ttl`. Raises LeaseLost if it has expired or was revoked."""
         run(self._lease.keep_alive(timeout=timeout))
 
     def revoke(self, *, timeout: float | None = None) -> bool:
-        """End it now, and delete its keys. Returns False if it had ended already."""
+        """Revoke the lease and delete its keys. Return False if the lease no longer existed."""
         return run(self._lease.revoke(timeout=timeout))
 
     def __enter__(self) -> Self:
@@ -271,12 +296,13 @@ class Lease:
 
 
 class Session:
-    """A lease that the daemon keeps alive as long as this program runs. When the program ends, for
-    whatever reason, or its `with` block, the keys that were put with the session are deleted.
+    """A lease that the daemon renews while this program runs. `Client.session` creates it.
 
-    Call `check` before each step that relies on the session, and `wait` instead of time.sleep. If
-    the daemon is restarted, they resume the session. So one of them must be called every few
-    seconds.
+    The keys that were put with the session are deleted when its `with` block exits, or when the
+    program exits for any reason.
+
+    Call `check` before each step that relies on the session, and use `wait` instead of time.sleep.
+    Call one of the two every few seconds, because they resume the session after a daemon restart.
     """
 
     def __init__(self, session: AsyncSession) -> None:
@@ -288,12 +314,12 @@ class Session:
 
     @property
     def until(self) -> float:
-        """Until when it certainly lasts, in seconds: time.clock_gettime(time.CLOCK_BOOTTIME)."""
+        """The earliest time at which the session can expire, in seconds on time.CLOCK_BOOTTIME."""
         return self._session.until
 
     @property
     def remaining(self) -> float:
-        """The seconds that are left until then. The daemon usually keeps them between 10 and 15."""
+        """The seconds left before `until`: usually 10 to 15 with the default TTL."""
         return self._session.remaining
 
     def check(self) -> None:
@@ -301,10 +327,11 @@ class Session:
         run(self._session.check())
 
     def wait(self, seconds: float) -> None:
-        """Sleep. Raises SessionLost as soon as the program must stop relying on the session."""
+        """Sleep for `seconds`. Raise SessionLost as soon as the session cannot be relied on."""
         run(self._session.wait(seconds))
 
     def close(self) -> None:
+        """End the session, which revokes its lease and deletes its keys."""
         run(self._session.aclose())
 
     def __enter__(self) -> Self:
@@ -315,8 +342,11 @@ class Session:
 
 
 class Lock(Session):
-    """A session with a lock. The program has it until the end of the `with` block, unless `check`
-    or `wait` raise SessionLost: then it must stop, because others may get the lock."""
+    """A session that holds a lock. `Client.lock` creates it.
+
+    The program holds the lock until the `with` block exits. If `check` or `wait` raises SessionLost
+    before that, the program must stop its work, because another program may acquire the lock.
+    """
 
     def __init__(self, lock: AsyncLock) -> None:
         super().__init__(lock)
@@ -324,6 +354,9 @@ class Lock(Session):
 
     @property
     def token(self) -> int:
-        """Larger than that of each earlier holder. Pass it to whatever can refuse an older one: a
-        transaction compares it with Compare(name, held=token)."""
+        """The fencing token, which is larger than that of every earlier holder.
+
+        Pass it to any resource that can reject an outdated token. In a transaction, use
+        Compare(name, held=token).
+        """
         return self._lock.token

@@ -1,8 +1,8 @@
-"""What the client's calls take and return: small frozen values.
+"""The immutable argument and result types of the client's methods.
 
-A value of the store is `bytes`, and so is what the calls return. A key is a `str`. Bytes in it that
-are not UTF-8 are written as Python writes them in the names of files (PEP 383), so every key can be
-read and used again. Wherever a call takes a key or a value, it takes `str` and `bytes`.
+Methods accept keys and values as `str` or `bytes`. They return values as `bytes` and keys as `str`.
+Bytes in a key that are not valid UTF-8 become surrogate escapes, as in file names (PEP 383), so
+every key that is returned can be passed back unchanged.
 """
 
 from __future__ import annotations
@@ -22,13 +22,17 @@ class HasLease(Protocol):
 
 
 LeaseOf = int | HasLease
-"""Which lease a key is put with."""
+"""A lease to attach a key to: a lease ID, a lease or a session."""
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A key, and the revisions in which it was created and last modified. `version` counts its
-    changes since it was created, from 1. `lease`: the key is deleted when this lease ends."""
+    """A key with its value and metadata.
+
+    `created` and `modified` are the revisions at which the key was created and last modified.
+    `version` is 1 when the key is created, and increases with each write. `lease` is the ID of the
+    lease that the key is attached to, if any; the key is deleted when that lease ends.
+    """
 
     key: str
     value: bytes
@@ -45,8 +49,12 @@ class Item:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One key was set, or deleted if `value` is None. `uid`, `node` and `time_ms` say who did it,
-    where, and when (Unix time). They are None in a resync. `client` names a remote client."""
+    """A change to one key: a put, or a deletion if `value` is None.
+
+    `uid` is the user who made the change, `node` is the node that received it, and `time_ms` is its
+    Unix time in milliseconds. All three are None in a resync. `client` is the name of the remote
+    client that made the change, if any.
+    """
 
     revision: int
     key: str
@@ -66,9 +74,10 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """All events of one revision that a watch is about.
+    """The events of one revision that match a watch.
 
-    `resync`: the events are all keys that exist now, and every other key is gone.
+    If `resync` is true, the events list all matching keys that currently exist. Discard any other
+    keys that you have cached: they have been deleted.
     """
 
     revision: int
@@ -78,7 +87,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """`existed`: the key had a value before."""
+    """The result of a put. `existed` is true if the key already had a value."""
 
     revision: int
     existed: bool
@@ -86,7 +95,7 @@ class Written:
 
 @dataclass(frozen=True, slots=True)
 class Deleted:
-    """`deleted` is the number of keys that were deleted."""
+    """The result of a delete. `deleted` is the number of keys that were removed."""
 
     revision: int
     deleted: int
@@ -94,11 +103,12 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Nobody else gets what belongs to the lease `id` before `until`: seconds on CLOCK_BOOTTIME.
+    """The state of the lease `id`, as the daemon last reported it.
 
-    If the session has asked for a lock, `token` says that it has it, and `waiting` how many others
-    are before it. If both are None, the daemon does not know it yet. A `direct` lease is renewed by
-    a majority of the voters, without the leader."""
+    Nobody else gets what the lease protects before `until`, in seconds on CLOCK_BOOTTIME. If the
+    session requested a lock, `token` is set once it holds the lock, and until then `waiting` is the
+    number of sessions ahead of it. If both are None, the daemon does not know the position yet. A
+    `direct` lease is renewed by a majority of the voters, without the leader."""
 
     id: int
     ttl: float
@@ -110,10 +120,11 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """One comparison of a transaction, such as Compare("app/size", value="3").
+    """A condition of a transaction, such as Compare("app/size", value="3").
 
-    Give exactly one of the others: `absent=True` is true if the key does not exist, and `held` if
-    the key is the name of a lock that is held with this token.
+    Pass exactly one keyword argument. `value`, `version`, `created` and `modified` compare that
+    field of the key's Item. `absent=True` is true if the key does not exist. `held=token` is true
+    if `key` is the name of a lock that is held with that fencing token.
     """
 
     key: Text
@@ -135,7 +146,7 @@ class Compare:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Set a key, as part of a transaction. With a `lease`, the key is deleted when that ends."""
+    """A transaction operation that sets a key. For `lease`, see `Client.put`."""
 
     key: Text
     value: Text
@@ -145,7 +156,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Get:
-    """Read a key, or all keys that begin with `key`, as part of a transaction."""
+    """A transaction operation that reads `key`, or with `prefix`, up to `limit` keys under it."""
 
     key: Text
     _: KW_ONLY
@@ -155,8 +166,10 @@ class Get:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Delete a key, or all keys that begin with `key`, as part of a transaction. `limit`: only
-    the first so many."""
+    """A transaction operation that deletes `key`, or with `prefix`, all keys that begin with it.
+
+    With `limit`, only the first `limit` of those keys are deleted.
+    """
 
     key: Text
     _: KW_ONLY
@@ -166,7 +179,7 @@ class Delete:
 
 @dataclass(frozen=True, slots=True)
 class Txn:
-    """A transaction as a part of another one: see Client.txn."""
+    """A transaction nested in another transaction. See `Client.txn`."""
 
     compare: Sequence[Compare] = ()
     then: Sequence[Operation] = ()
@@ -178,7 +191,11 @@ Operation = Put | Get | Delete | Txn
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What one operation of a transaction has read or deleted; `txn` is the outcome of a Txn."""
+    """The result of one operation of a transaction.
+
+    `items` holds what a Get has read, and `more` is true if further keys match. `deleted` is the
+    number of keys that a Delete has removed. `txn` is the outcome of a nested Txn.
+    """
 
     items: tuple[Item, ...] = ()
     more: bool = False
@@ -187,17 +204,20 @@ class Result:
 
     @property
     def item(self) -> Item | None:
-        """The only item that was read, or None."""
+        """The first item that was read, or None if there is none."""
         return self.items[0] if self.items else None
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """`succeeded`: all comparisons were true, so the operations in `then` were done, else those in
-    `otherwise`. `failed` has the numbers of the comparisons that were false, from 0.
+    """The result of a transaction. Its truth value is `succeeded`.
 
-    `results` has one for each operation. Very rarely it is empty, and `results_lost` says why: the
-    transaction has changed keys, but the node no longer has the values that were read.
+    `succeeded` is true if all comparisons were true and `then` was run, and false if `otherwise`
+    was run. `failed` holds the zero-based indexes of the comparisons that were false.
+
+    `results` has one Result for each operation that was run. Very rarely, the transaction has
+    changed keys, but the node no longer has the values that it read. `results` is then empty, and
+    `results_lost` explains why.
     """
 
     succeeded: bool

@@ -1,4 +1,4 @@
-"""`AsyncWatch`: follows changes. `Position` decides what it asks, and `Pool` asks."""
+"""`AsyncWatch`: follows changes. `Position` chooses each call, and `Pool` sends it."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from raftd.client.values import Change
 
 
 class AsyncWatch:
-    """An iterator over changes: each revision once and in order. It never ends by itself.
+    """An endless iterator over changes, which delivers each revision once and in order.
 
-    If the connection is lost, it goes on after the last change. If the history that it needs was
-    trimmed meanwhile, the next change is a resync. It has a connection to itself, which the end of
-    the `with` block closes.
+    After a lost connection, the watch resumes after the last change that it delivered. If the
+    history that it needs has been trimmed in the meantime, the next Change is a resync. The watch
+    uses its own connection, which is closed when the `async with` block exits.
     """
 
     def __init__(self, pool: Pool, position: Position, timeout: float | None) -> None:
@@ -43,7 +43,7 @@ class AsyncWatch:
             self._position.begin(await self._pool.do(call))
 
     async def _follow(self, deadline: Deadline) -> Change | None:
-        """Take the next reply of the stream. Returns None if it brings nothing new."""
+        """Read the stream's next reply. Return its change, or None if it has no new events."""
         call = self._position.stream()
         if self._connection is None:
             self._connection = await self._pool.stream(call)
@@ -51,7 +51,7 @@ class AsyncWatch:
             reply = await self._connection.receive(deadline)
             return self._position.follow(call.answer(reply.parameters))
         except TimedOut:
-            raise  # the connection is as before
+            raise  # the connection is still usable
         except Disconnected:
             await self.aclose()
             await self._pool.sleep(PAUSE_S)
@@ -59,7 +59,7 @@ class AsyncWatch:
             await self.aclose()
             self._position.refused(error)
         except BaseException:
-            await self.aclose()  # a reply may be lost: the next stream brings it again
+            await self.aclose()  # a reply may be lost, but the next stream delivers it again
             raise
         return None
 
