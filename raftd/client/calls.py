@@ -61,7 +61,7 @@ class Call(Generic[T]):
         try:
             return self.read(parameters)
         except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
-            violation = ProtocolViolation(f"{self.method} was answered without sense: {error}")
+            violation = ProtocolViolation(f"malformed reply to {self.method}: {error}")
             violation.sent = True
             raise violation from None
 

@@ -135,7 +135,7 @@ class Connection:
 
     def _take(self, data: bytes) -> None:
         if not data:
-            raise Disconnected(self._path, "it closed the connection before it had answered")
+            raise Disconnected(self._path, "it closed the connection before responding")
         self._protocol.receive(data)
 
     def take_files(self) -> list[int]:
@@ -163,10 +163,10 @@ def why_not_connected(path: str, error: OSError | ValueError) -> NoAnswer:
         case errno.EACCES | errno.EPERM:
             return NotAdmitted(path)
         case errno.ENOENT | errno.ENOTDIR:
-            return NoDaemon(path, "there is no such socket")
+            return NoDaemon(path, "the socket does not exist")
         case errno.ECONNREFUSED:
-            return NoDaemon(path, "no process listens there; is the daemon running?")
+            return NoDaemon(path, "connection refused; is the daemon running?")
         case _ if len(os.fsencode(path)) > MAX_PATH_BYTES:
-            return NoDaemon(path, f"a socket's path has at most {MAX_PATH_BYTES} bytes")
+            return NoDaemon(path, f"the socket path is longer than {MAX_PATH_BYTES} bytes")
         case _:
             return NoDaemon(path, getattr(error, "strerror", None) or str(error))

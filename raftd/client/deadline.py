@@ -8,10 +8,12 @@ from raftd.client.errors import TimedOut
 
 
 class Deadline:
-    """`timeout` seconds from now, or never if it is None. `path` is the daemon's socket, and
-    `missing` says what did not come if the time passes."""
+    """A deadline `timeout` seconds from now, or none if `timeout` is None.
 
-    def __init__(self, path: str, timeout: float | None, missing: str = "answer") -> None:
+    `path` (the daemon's socket) and `missing` (what the client waits for) appear in TimedOut.
+    """
+
+    def __init__(self, path: str, timeout: float | None, missing: str = "response") -> None:
         self._path = path
         self._timeout = timeout
         self._missing = missing

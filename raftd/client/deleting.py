@@ -33,9 +33,9 @@ class Steps:
         self._more = count >= self._size
 
     def stopped_by(self, error: Exception) -> str:
-        """What to say if a step fails after others have deleted keys."""
-        done = f"{self.deleted} keys were deleted, and more may be left"
-        return f"{done}; the next step failed: {error}"
+        """Return the error message for a batch that failed after earlier batches deleted keys."""
+        done = f"{self.deleted} keys were deleted, and more may remain"
+        return f"{done}; the next batch failed: {error}"
 
 
 async def delete(pool: Pool, key: Text, prefix: bool, timeout: float | None) -> Deleted:

@@ -29,7 +29,7 @@ class SeveralDaemons(CallFailed):
         if len(set(names)) < len(names):
             self.ways = [("socket", path) for path in paths]
         which = " or ".join(f"{option}={value!r}" for option, value in self.ways)
-        super().__init__(f"there are several daemons; say which: {which}")
+        super().__init__(f"several daemons run on this host; select one with {which}")
 
 
 def find(node: str | None = None, socket: str | None = None) -> str:
@@ -71,7 +71,7 @@ def _belongs_to(directory: str, user: int) -> bool:
 
 def _of_node(node: str) -> str:
     if not _NAME.match(node):
-        raise ValueError(f"{node!r}: a node's name has 1 to 63 letters, digits, '.', '_' and '-'")
+        raise ValueError(f"{node!r}: a node name must be 1 to 63 letters, digits, '.', '_' or '-'")
     found = [path for name, path in _sockets() if name == node]
     if len(found) > 1:
         raise SeveralDaemons(found)
@@ -90,7 +90,9 @@ def _the_only_one() -> str:
         raise SeveralDaemons(usable)
     if not usable:
         _demand_permission()
-        raise NoDaemon(SYSTEM_DIRECTORY, f"this host runs no node; {VARIABLE} names one elsewhere")
+        raise NoDaemon(
+            SYSTEM_DIRECTORY, f"this host runs no node; if its socket is elsewhere, set {VARIABLE}"
+        )
     return usable[0]
 
 

@@ -33,8 +33,8 @@ class NotAdmitted(NoAnswer, NotPermitted):
 
     def __init__(self, path: str) -> None:
         super().__init__(
-            f"not permitted to connect to {path}: be root or in the socket's group, usually"
-            " raftd; after `adduser USER raftd`, log in again"
+            f"not permitted to connect to {path}: run as root or join the socket's group, usually"
+            " raftd (run `adduser USER raftd`, then log in again)"
         )
         self.path = path
 
@@ -42,7 +42,7 @@ class NotAdmitted(NoAnswer, NotPermitted):
 class TimedOut(NoAnswer):
     """The timeout expired while waiting for a reply, for a change on a watch, or for a lock."""
 
-    def __init__(self, path: str, timeout: float, missing: str = "answer") -> None:
+    def __init__(self, path: str, timeout: float, missing: str = "response") -> None:
         super().__init__(f"no {missing} from {path} within {timeout:g} s")
         self.path = path
         self.timeout = timeout

@@ -258,13 +258,15 @@ class AsyncSession:
 def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
     """Validate `reserve` and `ttl`, and return the reserve or its default. Raises ValueError."""
     if ttl is not None and not MIN_TTL_S <= ttl <= MAX_TTL_S:
-        raise ValueError(f"ttl is {MIN_TTL_S:g} to {MAX_TTL_S:g} seconds, not {ttl!r}")
+        raise ValueError(f"ttl must be {MIN_TTL_S:g} to {MAX_TTL_S:g} seconds, not {ttl!r}")
     if reserve is None:
         return RESERVE_S * tick(ttl or SESSION_TTL_S)
     if ttl is None and not 0 <= reserve <= MAX_RESERVE_S:
-        raise ValueError(f"reserve is 0 to {MAX_RESERVE_S:g} seconds, not {reserve!r}")
+        raise ValueError(f"reserve must be 0 to {MAX_RESERVE_S:g} seconds, not {reserve!r}")
     if ttl is not None and not 0 <= reserve < ttl:
-        raise ValueError(f"reserve is from 0 to less than ttl, {ttl:g} seconds, not {reserve!r}")
+        raise ValueError(
+            f"reserve must be at least 0 and less than ttl ({ttl:g} seconds), not {reserve!r}"
+        )
     return reserve
 
 

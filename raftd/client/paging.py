@@ -43,7 +43,7 @@ class Keys:
 
     def take(self, page: KeysPage) -> tuple[Item, ...]:
         if page.more and (not page.items or page.items[-1].key == self._after):
-            raise ProtocolViolation("there are more keys, but the daemon does not show them")
+            raise ProtocolViolation("the daemon reported more keys but did not return them")
         self.revision = page.revision or None
         self._more = page.more
         if page.items:
@@ -71,7 +71,7 @@ class Past:
 
     def take(self, page: PastPage) -> tuple[Event, ...]:
         if page.more and (not page.events or page.events[-1].revision == self._before):
-            raise ProtocolViolation("there are more changes, but the daemon does not show them")
+            raise ProtocolViolation("the daemon reported more changes but did not return them")
         self._more = page.more
         if page.events:
             self._before = page.events[-1].revision

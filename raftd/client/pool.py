@@ -92,7 +92,7 @@ class Pool:
         await connection.send(call.method, call.parameters, deadline, more=True)
         return connection
 
-    def deadline(self, timeout: float | None, missing: str = "answer") -> Deadline:
+    def deadline(self, timeout: float | None, missing: str = "response") -> Deadline:
         return Deadline(self._path or "raftd", timeout, missing)
 
     async def aclose(self) -> None:

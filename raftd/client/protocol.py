@@ -89,13 +89,13 @@ class Protocol:
         del self._buffer[: end + 1]
         self._searched = 0
         if not self._unanswered:
-            raise ProtocolViolation("there is a reply, but no call")
+            raise ProtocolViolation("received a reply, but no call is pending")
         return self._answer(*_parse(message))
 
     def _answer(self, error: str | None, parameters: dict[str, Any], continues: bool) -> Reply:
         number, more = self._unanswered[0]
         if continues and not more:
-            raise ProtocolViolation("a call was answered with more replies than asked for")
+            raise ProtocolViolation("received several replies to a call that expects one")
         if not continues or error is not None:
             self._unanswered.popleft()
             return Reply(number, parameters, error or "")
@@ -123,5 +123,5 @@ def _parse(message: bytes) -> tuple[str | None, dict[str, Any], bool]:
     if not isinstance(parameters, dict) or not (
         error is None or (error and isinstance(error, str))
     ):
-        raise ProtocolViolation("the parameters of a reply are not an object, or its error no name")
+        raise ProtocolViolation("a reply has invalid parameters or an invalid error name")
     return error, parameters, reply.get("continues") is True

@@ -12,7 +12,7 @@ from raftd import errors
 from raftd.client import protocol
 from raftd.client.errors import CallError
 
-LOOK = "it may still be done: read the key before you try again"
+LOOK = "the write may still take effect: read the key before you try again"
 
 
 def explain(error: CallError, method: str) -> errors.CallFailed:
@@ -20,7 +20,7 @@ def explain(error: CallError, method: str) -> errors.CallFailed:
     name = error.name.removeprefix(f"{protocol.KV}.").removeprefix(f"{protocol.LEASES}.")
     make = _EXCEPTIONS.get(name)
     if make is None:
-        return errors.CallFailed(f"{method} failed: the daemon answered {error}")
+        return errors.CallFailed(f"{method} failed: the daemon returned {error}")
     return make(_Words(error.parameters, method))
 
 
@@ -39,16 +39,16 @@ class _Words(dict[str, Any]):
 
 
 def _unknown_method(words: _Words) -> errors.CallFailed:
-    return errors.Refused(f"the daemon does not know {words['method']}: upgrade and restart it")
+    return errors.Refused(f"the daemon does not support {words['method']}: upgrade and restart it")
 
 
 _EXCEPTIONS: dict[str, Callable[[_Words], errors.CallFailed]] = {
     "NoQuorum": lambda words: errors.NoQuorum(
-        f"no quorum: {words['reason']}; `raftctl status` shows who is missing"
+        f"no quorum: {words['reason']}; run `raftctl status` to check the members"
     ),
     "OutcomeUnknown": lambda words: errors.OutcomeUnknown(f"{words['reason']}; {LOOK}"),
     "Busy": lambda words: errors.Busy(
-        f"busy: {words['reason']}; nothing was done: try again a little later"
+        f"busy: {words['reason']}; nothing was changed: try again later"
     ),
     "TooLarge": lambda words: errors.TooLarge(words.number("size"), words.number("limit")),
     "Trimmed": lambda words: errors.Trimmed(words.number("first")),
@@ -57,11 +57,11 @@ _EXCEPTIONS: dict[str, Callable[[_Words], errors.CallFailed]] = {
     "NotPermitted": lambda words: errors.NotPermitted(f"not permitted: {words['reason']}"),
     "Lost": lambda words: errors.LeaseLost(words.number("lease"), str(words["reason"])),
     protocol.INVALID_PARAMETER: lambda words: errors.Invalid(
-        f"the daemon does not accept {words['parameter']} of {words['method']}"
+        f"the daemon rejected the parameter {words['parameter']} of {words['method']}"
     ),
     protocol.TOO_MANY_CONNECTIONS: lambda words: errors.Busy(
-        f"busy: the daemon has all {words['limit']} connections that it may have"
-        " (limits.connections); nothing was done: try again a little later"
+        f"busy: the daemon has reached its limit of {words['limit']} connections"
+        " (limits.connections); nothing was changed: try again later"
     ),
     protocol.METHOD_NOT_FOUND: _unknown_method,
     protocol.INTERFACE_NOT_FOUND: _unknown_method,

@@ -141,7 +141,7 @@ class Compare:
         numbers = (self.version, self.created, self.modified, self.held)
         if sum(each is not None for each in (self.value, self.absent or None, *numbers)) != 1:
             names = "value, version, created, modified, absent and held"
-            raise ValueError(f"Compare({self.key!r}): give exactly one of {names}")
+            raise ValueError(f"Compare({self.key!r}): specify exactly one of {names}")
 
 
 @dataclass(frozen=True, slots=True)

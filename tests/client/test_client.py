@@ -68,7 +68,7 @@ def test_a_long_range_is_read_in_pages_of_one_revision(client: Client, daemon: F
 
 def test_pages_that_do_not_go_on(client: Client, daemon: FakeDaemon) -> None:
     daemon.answers["Range"] = keys(9, item("a"), more=True)
-    with pytest.raises(library.ProtocolViolation, match="does not show them"):
+    with pytest.raises(library.ProtocolViolation, match="did not return them"):
         list(client.range())
 
 
@@ -136,19 +136,19 @@ def test_a_comparison_compares_one_thing() -> None:
             "io.raftd.KV.NoQuorum",
             {"reason": "no leader"},
             errors.NoQuorum,
-            "no quorum: no leader; `raftctl status` shows who is missing",
+            "no quorum: no leader; run `raftctl status` to check the members",
         ),
         (
             "io.raftd.KV.OutcomeUnknown",
             {"reason": "contact was lost"},
             errors.OutcomeUnknown,
-            "contact was lost; it may still be done: read the key before you try again",
+            "contact was lost; the write may still take effect: read the key before you try again",
         ),
         (
             "io.raftd.KV.Busy",
             {"reason": "a queue is full"},
             errors.Busy,
-            "busy: a queue is full; nothing was done: try again a little later",
+            "busy: a queue is full; nothing was changed: try again later",
         ),
         ("io.raftd.KV.Invalid", {"reason": "no key"}, errors.Invalid, "no key"),
         ("io.raftd.KV.Refused", {}, errors.Refused, "refused: ?"),
@@ -168,13 +168,13 @@ def test_a_comparison_compares_one_thing() -> None:
             "org.varlink.service.MethodNotFound",
             {},
             errors.Refused,
-            "the daemon does not know io.raftd.KV.Put: upgrade and restart it",
+            "the daemon does not support io.raftd.KV.Put: upgrade and restart it",
         ),
         (
             "org.example.Other",
             {"a": 1},
             errors.CallFailed,
-            "io.raftd.KV.Put failed: the daemon answered org.example.Other (a 1)",
+            "io.raftd.KV.Put failed: the daemon returned org.example.Other (a 1)",
         ),
     ],
 )
@@ -204,13 +204,13 @@ def test_errors_are_exceptions_that_say_what_to_do(
 )
 def test_an_answer_without_sense(client: Client, daemon: FakeDaemon, reply: Any) -> None:
     daemon.answers["Get"] = reply
-    with pytest.raises(library.ProtocolViolation, match="without sense"):
+    with pytest.raises(library.ProtocolViolation, match="malformed reply"):
         client.get("k")
 
 
 @pytest.mark.system
 def test_nobody_is_there(make_client: MakeClient, tmp_path: Path) -> None:
-    with pytest.raises(library.NoDaemon, match="there is no such socket"):
+    with pytest.raises(library.NoDaemon, match="the socket does not exist"):
         make_client(tmp_path / "nothing").get("k")
 
 
@@ -271,7 +271,7 @@ def test_a_daemon_that_does_not_come_back(make_client: MakeClient, tmp_path: Pat
     with make_client(path) as client:
         with FakeDaemon(path, {"Put": WRITTEN}):
             client.put("k", "1")
-        with pytest.raises(library.NoDaemon, match="no process listens there"):
+        with pytest.raises(library.NoDaemon, match="connection refused"):
             client.put("k", "2", timeout=0.3)
 
 

@@ -101,7 +101,7 @@ def test_replies_in_pieces_and_several_at_once(path: Path) -> None:
 
 @pytest.mark.system
 def test_a_missing_socket_is_reported(path: Path) -> None:
-    with pytest.raises(NoDaemon, match="there is no such socket") as caught:
+    with pytest.raises(NoDaemon, match="the socket does not exist") as caught:
         Connection(path)
     assert caught.value.path == str(path)
 
@@ -109,7 +109,7 @@ def test_a_missing_socket_is_reported(path: Path) -> None:
 @pytest.mark.system
 def test_a_socket_below_a_file_is_reported_as_missing(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(NoDaemon, match="there is no such socket"):
+    with pytest.raises(NoDaemon, match="the socket does not exist"):
         Connection(tmp_path / "file" / "raftd.sock")
 
 
@@ -117,13 +117,13 @@ def test_a_socket_below_a_file_is_reported_as_missing(tmp_path: Path) -> None:
 def test_the_socket_of_a_killed_daemon_is_reported(path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(path))
-    with pytest.raises(NoDaemon, match="no process listens there"):
+    with pytest.raises(NoDaemon, match="connection refused"):
         Connection(path)
 
 
 @pytest.mark.system
 def test_a_path_that_is_too_long_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(NoDaemon, match="at most 107 bytes"):
+    with pytest.raises(NoDaemon, match="longer than 107 bytes"):
         Connection(tmp_path / ("x" * 120))
 
 
@@ -206,7 +206,7 @@ def test_a_daemon_that_ends_before_its_answer_is_reported(path: Path, reply: byt
     with (
         answering(path, replying(reply)),
         Connection(path) as connection,
-        pytest.raises(Disconnected, match="before it had answered"),
+        pytest.raises(Disconnected, match="before responding"),
     ):
         connection.call(PING)
 

@@ -30,14 +30,16 @@ def test_a_program_learns_what_to_write(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.delenv("RAFTD_SOCKET", raising=False)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(discovery, "SYSTEM_DIRECTORY", str(tmp_path / "system"))
-    with pytest.raises(NoDaemon, match="this host runs no node; RAFTD_SOCKET names one elsewhere"):
+    with pytest.raises(
+        NoDaemon, match="this host runs no node; if its socket is elsewhere, set RAFTD_SOCKET"
+    ):
         Client().get("k")
     for name in ("node1", "node2"):
         (tmp_path / "system" / name).mkdir(parents=True)
         (tmp_path / "system" / name / "raftd.sock").touch()
-    with pytest.raises(SeveralDaemons, match="say which: node='node1' or node='node2'"):
+    with pytest.raises(SeveralDaemons, match="select one with node='node1' or node='node2'"):
         Client().get("k")
     with pytest.raises(NoDaemon, match="this host runs node1, node2"):
         Client(node="node3").get("k")
-    with pytest.raises(ValueError, match="a node's name has"):
+    with pytest.raises(ValueError, match="a node name must be"):
         Client(node="../node1").get("k")

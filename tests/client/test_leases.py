@@ -138,7 +138,7 @@ def test_silence_until_the_end_is_a_loss_and_no_earlier(
 
 def test_a_session_cannot_reserve_all_its_time(client: Client, daemon: FakeDaemon) -> None:
     for reserve in (-1, 11):
-        with pytest.raises(ValueError, match=f"reserve is 0 to 10 seconds, not {reserve}"):
+        with pytest.raises(ValueError, match=f"reserve must be 0 to 10 seconds, not {reserve}"):
             client.session(reserve=reserve)
     assert daemon.calls == []
 

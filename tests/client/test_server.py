@@ -99,7 +99,7 @@ def test_keys_are_deleted_with_their_lease_or_session(client: Client, node: Fake
 def test_errors_of_the_server(client: Client, node: FakeNode) -> None:
     with pytest.raises(Invalid, match="a key has"):
         client.put("", "v")
-    with pytest.raises(Invalid, match="does not accept revision"):
+    with pytest.raises(Invalid, match="rejected the parameter revision"):
         client.get("k", revision=-1)
     node.unreadable = Trimmed(9)
     with pytest.raises(Trimmed, match="before revision 9"):
