@@ -1,10 +1,10 @@
-"""Who may connect to the etcd port, and as which `Caller`: `Admission`.
+"""`Admission` decides who may connect to the etcd port, and maps each connection to a `Caller`.
 
-A call keeps the rights with which it began. So when a client's rights or certificate change, its
-connections are closed, and with them its watches and keep-alives. callers.py adds logins.
+A call keeps the rights with which it began. When a client's rights or certificate change, its
+connections are therefore closed, which ends its watches and keep-alives. callers.py adds logins.
 
-This node may learn of such a change late. Each `Caller` therefore has the revision of its entry,
-which the leader checks for writes and keep-alives.
+This node may learn of such a change late. Each `Caller` therefore carries the revision of its entry
+in the client list, which the leader checks for writes and keep-alives.
 """
 
 from __future__ import annotations
@@ -33,21 +33,25 @@ from raftd.http.own_certificate import FAILURES, OwnCertificate, hosts_for
 log = logging.getLogger("raftd.etcd")
 
 LOOK_INTERVAL = 30.0
-"""Seconds between two looks at the certificate's age and the host's addresses."""
+"""Seconds between checks of the certificate's age and the host's addresses."""
 _UNLISTED = client_list.Client()
 
 
 class _List:
-    """The clients as this node knows them, and what the port looks up about them."""
+    """The client list as this node has applied it, with lookup tables for the port."""
 
     def __init__(
         self, clients: dict[str, client_list.Client], revisions: dict[str, int], *, is_current: bool
     ) -> None:
         self.clients = clients
         self.revisions = revisions
+        """The revision of each client's entry, by client name."""
         self.is_current = is_current
+        """Whether this node has caught up since it started. If not, the list may be outdated."""
         self.names = {der: name for name, each in clients.items() for der in each.certificates}
+        """Client names by listed certificate (DER)."""
         self.stamps = {name: each.stamp for name, each in clients.items() if each.password}
+        """For each client with a password, a digest that changes whenever the password is set."""
         self.rights = {name: each.rights() for name, each in clients.items()}
         self.lifetimes = [
             lifetime
@@ -56,19 +60,22 @@ class _List:
         ]
 
     def entry(self, client: Client) -> client_list.Client:
-        """For a name that is listed with certificates, no other one counts. For one that has only a
-        password, none does."""
+        """Return the entry that the connection's certificate matches, or _UNLISTED.
+
+        A matching name is enough only if the entry is known by its common name. Otherwise the
+        certificate itself must be listed, so an entry with only a password never matches."""
         found = self.clients.get(client.name, _UNLISTED)
         is_own = found.is_known_by_common_name or client.certificate in found.certificates
         return found if is_own else _UNLISTED
 
     def standing(self, client: Client) -> object:
+        """Return the client's listed name and rights. A change to either disconnects it."""
         return self.names.get(client.certificate), self.entry(client).rights()
 
 
 class Admission:
     def __init__(self, api: Api, listener: Listener, settings: Etcd, data_dir: Path) -> None:
-        """Raises CredentialsError."""
+        """Read the port's TLS files. Raises CredentialsError."""
         self._api = api
         self._listener = listener
         self._in_thread = listener.scheduler.in_thread
@@ -76,12 +83,14 @@ class Admission:
         self._data_dir = data_dir
         self._files = port_tls.read(settings, api.clients.peers_ca)
         self._own: OwnCertificate | None = None
+        """The self-issued server certificate, if the port uses TLS and has no `cert_file`."""
         self._list = _List({}, {}, is_current=False)
         self._tls: ClientTls | None = None
+        """Cached TLS configuration for new connections. None makes `_current` rebuild it."""
         self.caller_of = lru_cache(maxsize=256)(self._caller_of)
         self.caller_named = lru_cache(maxsize=256)(self._caller_named)
         self.on_change: Callable[[], object] = bool
-        """Is called when the list has changed."""
+        """Called after the client list has changed."""
 
     def demands_login(self, client: Client) -> bool:
         if client.is_encrypted:
@@ -89,7 +98,7 @@ class Admission:
         return self._settings.plaintext_needs_login
 
     def has_rights(self, client: Client) -> bool:
-        """Whether the connection has any without a login."""
+        """Return whether the connection has any rights without a login."""
         if self.demands_login(client):
             return False
         return not client.is_encrypted or self._list.entry(client) is not _UNLISTED
@@ -125,7 +134,9 @@ class Admission:
         return Caller.remote(client.name, hash(client.host), rights, revision)
 
     async def start(self, nursery: trio.Nursery) -> None:
-        """Returns when the port can open. Raises CredentialsError, StorageError."""
+        """Start the background tasks, and return when the port can open.
+
+        Raises CredentialsError, StorageError."""
         settings, member = self._settings, self._api.endpoints.id
         if settings.is_encrypted and settings.cert_file is None:
             self._own = own = await self._in_thread(OwnCertificate, self._data_dir, member)
@@ -148,8 +159,9 @@ class Admission:
         nursery.start_soon(self._api.clients.publish, port)
 
     def reload(self) -> None:
-        """Read the files again. If `ca_file` has changed, clients have to connect again. Raises
-        CredentialsError, and then changes nothing."""
+        """Reload the TLS files. If `ca_file` has changed, disconnect all TLS clients.
+
+        Raises CredentialsError, in which case nothing changes."""
         before, self._files = self._files, port_tls.read(self._settings, self._api.clients.peers_ca)
         self._tls = None
         if self._files.authority != before.authority:

@@ -1,8 +1,8 @@
-"""`Attempts` checks passwords in a thread, one at a time, and limits those who guess.
+"""`Attempts` verifies passwords in a thread, one at a time, and rate-limits failed logins.
 
-The limit belongs to the asker and the name together, so nobody can use up another's attempts.
-Askers take turns. Strangers have one turn together, and their wrong passwords get at most half of
-the thread's time.
+The limit applies to each pair of asker and user name, so nobody can use up another client's
+attempts. Askers take turns. All strangers (unauthenticated clients) share one turn, and their wrong
+passwords get at most half of the thread's time.
 """
 
 from __future__ import annotations
@@ -23,36 +23,40 @@ log = logging.getLogger("raftd.etcd")
 
 _WARNING_INTERVAL = 60.0
 FAILURES, FORGOTTEN_AFTER = 10, 3.0
-"""An asker may fail this often in a row for one name, and then once in this many seconds."""
+"""An asker may fail FAILURES times in a row for one name, then once per FORGOTTEN_AFTER seconds."""
 
 
 class Asker(NamedTuple):
-    """A `client` that has shown its certificate or has logged in, or a stranger in `network`."""
+    """The source of a login attempt: an authenticated `client`, or a stranger in `network`."""
 
     client: str = ""
     network: str = ""
 
     @classmethod
     def stranger(cls, host: str) -> Asker:
-        """One IPv6 host may have all addresses of its network."""
+        """Identify a stranger by its address, or by its /64, which one IPv6 host can fully own."""
         if ":" in host:
             host = str(ipaddress.IPv6Network((host.partition("%")[0], 64), strict=False))
         return cls(network=host)
 
 
 class Attempts:
-    """The failures that one node has seen, and the queue for its thread."""
+    """The failed logins that this node has seen, and the queue for password checks."""
 
     def __init__(self) -> None:
         self._forgotten_at: dict[tuple[Asker, str], float] = {}
+        """A leaky bucket for each asker and user name: the trio time at which all its failures are
+        forgotten. Each failure adds FORGOTTEN_AFTER seconds."""
         self._turns: WeakValueDictionary[Asker, trio.Lock] = WeakValueDictionary()
+        """One lock per asker, so that each asker has at most one check in the shared queue."""
         self._strangers = trio.Lock()
         self._strangers_resume = 0.0
+        """Strangers wait until this trio time. A failed check delays them by its own duration."""
         self._thread = trio.Lock()
         self._warned_at = -math.inf
 
     def log(self, failure: str) -> None:
-        """A warning once a minute: strangers must not fill the log."""
+        """Log a failure, as a warning at most once a minute, so strangers cannot flood the log."""
         if trio.current_time() - self._warned_at < _WARNING_INTERVAL:
             log.debug("%s", failure)
         else:
@@ -60,7 +64,7 @@ class Attempts:
             log.warning("%s", failure)
 
     async def check(self, asker: Asker, name: str, verify: Callable[[], Awaitable[bool]]) -> bool:
-        """The result of `verify`. Raises Failure if there were too many wrong passwords."""
+        """Run `verify` in turn and return its result. Raises Failure after too many failures."""
         turn = self._turns.setdefault(asker, trio.Lock())
         async with turn:
             debt = self._forgotten_at.get((asker, name), 0.0) - trio.current_time()
@@ -75,7 +79,7 @@ class Attempts:
     async def _verify(self, asker: Asker, name: str, verify: Callable[[], Awaitable[bool]]) -> bool:
         async with self._thread:
             began = trio.current_time()
-            with trio.CancelScope(shield=True):  # it counts even if the asker has left
+            with trio.CancelScope(shield=True):  # a failure counts even if the asker disconnects
                 is_right = await verify()
             if not is_right:
                 self._count_failure(asker, name, began)

@@ -1,4 +1,4 @@
-"""The Auth service: `authenticate` and `auth_status`. callers.py accepts the tokens."""
+"""The Auth service: `authenticate` issues tokens, which callers.py checks on later calls."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 
 _PATIENCE = 1.0
-"""Seconds for which a caller that needs no login waits to learn whether it has a password."""
+"""Seconds to wait for the cluster when looking up whether a client that needs no login has a
+password."""
 
 
 async def authenticate(call: Call, request: Message) -> Message:
@@ -68,7 +69,7 @@ async def _check(
 
 
 async def _has_password(call: Call, name: str) -> bool:
-    """Without a quorum, this node's list decides."""
+    """Return whether `name` has a password. Without a quorum, use this node's copy of the list."""
     if call.api.endpoints.leader is not None:
         with suppress(CallFailed):
             timeout = min(_PATIENCE, call.timeout / 2)

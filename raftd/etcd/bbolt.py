@@ -1,4 +1,4 @@
-"""The files of bbolt, etcd's database: `write` makes one. raftd.offline.etcd reads them.
+"""Writes files in the format of bbolt, etcd's database. raftd.offline.etcd reads them.
 
 A file consists of pages. Pages 0 and 1 are meta pages: the valid one with the higher transaction
 number names the root of a B+ tree. The values in that tree are buckets, which are trees again. A
@@ -27,7 +27,7 @@ _LEAVES, _LEAVES_OF_BUCKETS, _BRANCHES = range(3)
 
 
 def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[Pair]], page_size: int = 4096) -> None:
-    """Write a database to the empty `file`. Each bucket's keys must ascend."""
+    """Write a database to the empty `file`. Each bucket's keys must be in ascending order."""
     file.seek(2 * page_size)
     freelist = _append(file, page_size, _FREELIST, 0, b"")
     heads = [
@@ -43,8 +43,10 @@ def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[Pair]], page_size: in
 
 
 def _write_tree(file: BinaryIO, page_size: int, pairs: Iterable[Pair], *, of_buckets: bool) -> int:
-    """Returns the root. Each level takes the nodes of the one below as they are written, so only a
-    few of them are in memory."""
+    """Write a B+ tree and return its root page.
+
+    Each level consumes the nodes of the level below as they are written, so only a few nodes are in
+    memory."""
     nodes = _write_nodes(file, page_size, pairs, _LEAVES_OF_BUCKETS if of_buckets else _LEAVES)
     while len(first := list(islice(nodes, 2))) > 1:
         nodes = _write_nodes(file, page_size, chain(first, nodes), _BRANCHES)
@@ -54,7 +56,7 @@ def _write_tree(file: BinaryIO, page_size: int, pairs: Iterable[Pair], *, of_buc
 def _write_nodes(
     file: BinaryIO, page_size: int, pairs: Iterable[Pair], level: int
 ) -> Iterator[Pair]:
-    """Yields the first key of each node, and its page. Those are the pairs of a branch."""
+    """Write one level of a tree. Yield each node's first key and page, for the level above."""
     for group in _groups(pairs, page_size):
         elements, data = bytearray(), bytearray()
         for key, value in group:
@@ -72,8 +74,8 @@ def _write_nodes(
 
 
 def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
-    """What goes into each node. Only a root gets fewer than two: when bbolt rebalances, it panics
-    at a branch with one child."""
+    """Split `pairs` into nodes. Only a root gets fewer than two pairs, because bbolt panics when it
+    rebalances a branch with one child."""
     full: list[Pair] = []
     group: list[Pair] = []
     used = HEADER.size

@@ -1,7 +1,7 @@
-"""One call of a method, in either protocol: `Call`. grpc.py and gateway.py add the encodings.
+"""`Call`: one call of an etcd method, in either protocol. grpc.py and gateway.py add the encodings.
 
-A quick handler passes an `Answer` to `Call.answer`, which takes no task. Other handlers are
-coroutines, and are cancelled when the client leaves. A handler fails by raising an exception.
+A quick handler passes an `Answer` to `Call.answer`, which needs no task. Other handlers are
+coroutines, and are canceled when the client disconnects. A handler fails by raising an exception.
 """
 
 from __future__ import annotations
@@ -35,28 +35,34 @@ log = logging.getLogger("raftd.etcd")
 
 T = TypeVar("T")
 MAX_REQUEST_BYTES = 3 << 19
+"""1.5 MiB, etcd's default limit."""
 MAX_STREAMED_BYTES = 16 << 10
-"""Of a request in a stream. The largest has two keys."""
+"""The size limit for one request in a stream. The largest such request contains two keys."""
 OUT_OF_MEMORY = Status(Grpc.UNAVAILABLE, f"raftd: {NO_MEMORY}")
 _TIMEOUT = re.compile(rb"([0-9]{1,18})([HMSmun])")
 _SECONDS = {b"H": 3600, b"M": 60, b"S": 1, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _CALLS_OF_TASK = 4
-"""A step of a task takes as long as so many quick calls."""
+"""The scheduling cost of one step of a task, measured in quick calls."""
 
 
 class Call(ABC):
+    """The state of one call, from its headers to its final status."""
+
     PROTOCOL: ClassVar[str]
+    """The protocol's label in the request metrics."""
     HAS_LEADER: ClassVar[bytes]
     """The header with which a client asks for an error while there is no leader."""
     MAX_RESPONSE_BYTES: ClassVar[int | None]
     """None if a response has no limit, and can begin before its length is known."""
     deadline = math.inf
+    """The scheduler time at which the client's `grpc-timeout` expires. It cancels `spawn` tasks."""
     size = 0
-    """Of the request."""
+    """The size of the request in bytes. Set only for writes, for the `Gate`."""
     is_sent_away = False
-    """It was ended because this node cannot apply. The client should go on at another."""
+    """The call was ended because this node cannot apply entries. The client is expected to retry on
+    another node, so it keeps its place in a lock queue."""
     on_done: Callable[[], object] | None = None
-    """Gives its place in the `Gate` to the next call."""
+    """Releases the call's share of the `Gate`. None if the call holds none."""
 
     def __init__(self, port: Port, exchange: Exchange, method: Method, caller: Caller) -> None:
         self.port = port
@@ -65,10 +71,11 @@ class Call(ABC):
         exchange.is_stream = method.kind is Kind.STREAM
         self.method = method
         self.caller = caller
+        """Initially the identity of the connection. `Callers` replaces it after a valid token."""
         self.timeout = port.timeout
-        """Seconds for each call of raftd.api."""
+        """The timeout in seconds for each call to raftd.api."""
 
-    # ---- what each protocol does in its own way
+    # ---- protocol-specific encoding
 
     @staticmethod
     @abstractmethod
@@ -77,17 +84,17 @@ class Call(ABC):
     @staticmethod
     @abstractmethod
     def merge(first: bytes, second: bytes | memoryview) -> bytes:
-        """One encoded message with the fields of two. The first has some."""
+        """Combine the fields of two encoded messages into one. `first` must not be empty."""
 
     @staticmethod
     @abstractmethod
     def join(parts: list[Pieces]) -> Pieces:
-        """One encoded message from several that have nothing but the same repeated field."""
+        """Concatenate encoded messages that each contain only the same repeated field."""
 
     @staticmethod
     @abstractmethod
     def nest(kind: Message, field: str, inner: Pieces) -> Pieces:
-        """An encoded message of this kind that has nothing but `inner` in this field."""
+        """Return an encoded message of type `kind` that contains only `inner`, in `field`."""
 
     @abstractmethod
     def begin_response(self, size: int) -> None:
@@ -96,7 +103,9 @@ class Call(ABC):
 
     @abstractmethod
     def _next_request(self) -> tuple[Message, int] | None:
-        """The message at the beginning of the body, and its length there. Raises Failure."""
+        """Decode the first message in the body, and return it with its encoded length.
+
+        Return None if the message is incomplete. Raises Failure."""
 
     @abstractmethod
     def _respond(self, encoded: Pieces) -> bool: ...
@@ -113,7 +122,7 @@ class Call(ABC):
             self.api.metrics.requests[self.PROTOCOL][status.RESULTS[outcome.code]] += 1
         self._end(outcome)
 
-    # ---- the beginning
+    # ---- starting the call
 
     @property
     def needs_leader(self) -> bool:
@@ -133,7 +142,9 @@ class Call(ABC):
             self._begin()
 
     async def _begin_when_upgraded(self) -> None:
-        """A new cluster needs a moment, and clients that were started with it should not fail."""
+        """Wait for the feature level that the etcd API needs, then begin the call.
+
+        A new cluster needs a moment to reach it, and clients started with it should not fail."""
         with trio.move_on_after(self.timeout):
             await self.api.endpoints.until_upgraded()
             self.port.scheduler.soon(self._begin)
@@ -156,7 +167,7 @@ class Call(ABC):
         elif not exchange.is_complete:
             exchange.expect_more()
             exchange.on_input = self._more_input
-        elif not exchange.has_room:  # a serializable read would make its response at once
+        elif not exchange.has_room:  # a serializable read would build its response immediately
             exchange.on_input = self._take_request
             exchange.when_room(exchange.tell_again)
         elif self.method.writes:
@@ -170,7 +181,7 @@ class Call(ABC):
             self._take_request()
 
     def dispatch(self) -> None:
-        """Pass the only request to the handler."""
+        """Decode the call's single request and pass it to the handler."""
         try:
             request = self._only_request()
             if self.method.kind is Kind.QUICK:
@@ -196,9 +207,9 @@ class Call(ABC):
     # ---- quick handlers
 
     def answer(self, answer: Answer[T], then: Callable[[Call, T], object]) -> None:
-        """Call `then` with the answer's value. It replies."""
+        """Call `then` with the answer's value once it is available. `then` must send the reply."""
         self.exchange.retain()
-        if self.on_done is None:  # else others wait for this call, so it may not wait for room
+        if self.on_done is None:  # a call that holds up others at the gate must not wait for room
             answer.promise.recipient = self.exchange
         answer.promise.when_done(partial(self._answered, answer.decode, then))
 
@@ -236,7 +247,7 @@ class Call(ABC):
     # ---- handlers that are coroutines
 
     def spawn(self, work: Callable[[], Awaitable[object]]) -> None:
-        """Run `work` until the client leaves, its deadline comes, or the port ends the call."""
+        """Run `work` in a task, which is canceled at the deadline or when the exchange closes."""
         if self.exchange.is_gone:
             self.leave_gate()
             return
@@ -269,11 +280,12 @@ class Call(ABC):
         self.end(status.OK)
 
     async def turn(self, calls: int = _CALLS_OF_TASK) -> None:
+        """Wait for this client's turn in the event loop. `calls` is the cost, in quick calls."""
         connection = self.exchange.connection
         await connection.poller.turn(connection.owner, calls)
 
     def receive_now(self) -> Message | None:
-        """The next request of a stream, if it has arrived. Raises Failure."""
+        """Return the stream's next request if it has arrived, or else None. Raises Failure."""
         exchange = self.exchange
         if exchange.problem:
             raise _failure(*exchange.problem)
@@ -287,7 +299,7 @@ class Call(ABC):
         return None
 
     async def receive(self) -> Message | None:
-        """The next request of a stream, or None at their end. Raises Failure."""
+        """Wait for the stream's next request, or return None at its end. Raises Failure."""
         await self.turn()
         while (request := self.receive_now()) is None and not self.exchange.is_complete:
             news = trio.Event()
@@ -296,6 +308,7 @@ class Call(ABC):
         return request
 
     async def room(self) -> None:
+        """Wait until the response can buffer more data. Raises Failure if the client is gone."""
         while not self.exchange.has_room:
             if self.exchange.is_gone:
                 raise Failure(status.STOPPED)
@@ -304,7 +317,9 @@ class Call(ABC):
             await room.wait()
 
     def send_now(self, *pieces: bytes | memoryview) -> None:
-        """The stream ends if there is no memory: it never goes on without a response."""
+        """Send one response of a stream without waiting for room.
+
+        If there is no memory for it, end the stream, so that a response is never skipped."""
         if not self._send([*pieces]):
             self.end(self.no_memory_for(sum(map(len, pieces))))
 

@@ -1,7 +1,7 @@
-"""`Callers.begin` decides whose call it is, by its token or else by its connection, and begins it.
+"""`Callers.begin` authenticates a call by its token, or else by its connection, and starts it.
 
-A call keeps the rights with which it began. So when a client's password or rights change, the calls
-that were made with its tokens end. admission.py does the same for certificates.
+A call keeps the rights with which it began. When a client's password or rights change, the calls
+that use its tokens are therefore ended. admission.py does the same for certificates.
 """
 
 from __future__ import annotations
@@ -32,13 +32,14 @@ from raftd.scheduler.turns import Owner
 
 UPKEEP_INTERVAL = 60.0
 STRANGERS_CALLS = 256
-"""Under way at a time, each with a small request, so that they leave the memory to clients."""
+"""The limit on concurrent calls from clients that have not logged in. Their requests must also be
+small, so that they cannot use up the memory of authenticated clients."""
 _PUBLIC = {"Auth/Authenticate", "Cluster/MemberList"}
-"""These need no login and ignore tokens, like the pages. Patroni 3.0 lists the members before it
-logs in, and again with a token that has ended."""
+"""Methods that need no login and ignore tokens, like /health and /version. Patroni 3.0 lists the
+members before it logs in, and again with an expired token."""
 _TOKEN_HEADERS = (b"token", b"grpc-metadata-token", b"authorization")
 _CHANGED = Status(Grpc.UNAVAILABLE, "raftd: the password or the rights of this client have changed")
-"""With this code, clients resume their watches, and log in again for that."""
+"""UNAVAILABLE makes clients log in again and resume their watches."""
 
 
 class _Proof(NamedTuple):
@@ -50,19 +51,22 @@ class _Proof(NamedTuple):
 
 
 class Callers:
-    """The calls and connections of one port that have shown a token."""
+    """Tracks the calls and connections of the port that have presented a token."""
 
     def __init__(self, api: Api, admission: Admission, listener: Listener) -> None:
         self._logins = api.clients.logins
         self._admission = admission
         self._budget = listener.budget
         self._calls: WeakKeyDictionary[Call, _Proof] = WeakKeyDictionary()
+        """Calls that were authenticated by a token. They end if the password or rights change."""
         self._connections: WeakKeyDictionary[Connection, Login] = WeakKeyDictionary()
+        """The latest login on each connection. It affects only limits, and grants no rights."""
         self._of_strangers: list[Call] = []
+        """Open calls that count against STRANGERS_CALLS, oldest first."""
         admission.on_change = self._end_outdated
 
     def begin(self, call: Call) -> None:
-        """`call` has the rights of its connection so far."""
+        """Authenticate and start `call`, which so far has the rights of its connection."""
         connection = call.exchange.connection
         must_log_in = self._admission.demands_login(connection.client)
         if not must_log_in and call.exchange.headers.keys().isdisjoint(_TOKEN_HEADERS):
@@ -101,7 +105,9 @@ class Callers:
             call.port.scheduler.soon(call.begin)
 
     async def _find_after_catching_up(self, token: bytes, timeout: float) -> Login | None:
-        """Another node may just have made the token, for a password that is as new."""
+        """Look up a token with a linearizable read, and wait for the client list to catch up.
+
+        Another node may have just issued the token, for a password that is equally new."""
         with trio.move_on_after(timeout):
             login = await self._logins.find(token, stale=False, timeout=timeout)
             while login is not None and not self._admission.accepts(login):
@@ -119,7 +125,7 @@ class Callers:
         self.recognize(connection, login)
 
     def recognize(self, connection: Connection, login: Login) -> None:
-        """From now on the connection does not count among those of strangers, for any limit."""
+        """Mark the connection as authenticated, so the limits for strangers no longer apply."""
         self._connections[connection] = login
         if not connection.owner.uid and connection in self._budget.connections:
             self._budget.discard(connection)
@@ -131,7 +137,9 @@ class Callers:
         return login if login is not None and self._admission.accepts(login) else None
 
     async def asker_of(self, call: Call) -> Asker:
-        """Who tries a password. etcd's library does that for each stream, with its last token."""
+        """Identify the source of a login attempt, for rate limiting.
+
+        etcd's client library logs in for each stream, and sends its previous token when it does."""
         connection, token = call.exchange.connection, _token_of(call)
         if connection.client.certificate and self._admission.has_rights(connection.client):
             return Asker(connection.client.name)
@@ -200,7 +208,7 @@ def _refuse(call: Call, why: Status) -> None:
 
 
 async def _refuse_watches(why: Status, call: Call) -> None:
-    """etcd accepts the stream, and cancels each watch with a reason that clients look for."""
+    """Accept the stream as etcd does, and cancel each watch with the reason that clients expect."""
     while (request := await call.receive()) is not None:
         if request.HasField("create_request"):
             refusal = pb.WatchResponse(

@@ -1,4 +1,4 @@
-"""What clients ask about the cluster: members, status, alarms and version."""
+"""Handlers that describe the cluster: members, status, alarms and version."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftd.wire import address
 
 
 async def member_list(call: Call, _: Message) -> Message:
-    """It needs no leader."""
+    """List the members. This works without a leader."""
     members = await call.api.endpoints.members(caller=call.caller, timeout=call.timeout)
     response = pb.MemberListResponse(header=call.port.header(0))
     urls = client_urls(members, call.api.cluster.name, call.exchange.connection.client)
@@ -35,9 +35,11 @@ async def member_list(call: Call, _: Message) -> Message:
 
 
 def client_urls(members: Sequence[Endpoint], own: str, client: Client) -> dict[str, list[str]]:
-    """Clients connect to these from then on, so each gets only those that it can use."""
+    """Return each member's client URLs, limited to those that `client` can use.
+
+    Clients replace their endpoints with these URLs. `own` is the name of this node."""
     found = {each.name: _reachable(each, client, is_own=each.name == own) for each in members}
-    # If this node advertises only the other scheme, there is a proxy before it.
+    # If this node advertises only the other scheme, it is behind a proxy.
     schemes = {url.is_encrypted for url in found.get(own, ())}
     is_encrypted = schemes.pop() if len(schemes) == 1 else client.is_encrypted
     chosen = {}
@@ -88,7 +90,7 @@ def node_status(call: Call, _: Message) -> None:
 
 
 def alarm(call: Call, request: Message) -> None:
-    """There is no quota, and so no alarm to list or to disarm."""
+    """Report no alarms: raftd has no quota, so there is nothing to list or disarm."""
     if request.action == pb.AlarmAction.ACTIVATE:
         raise Failure(
             Status(Grpc.UNIMPLEMENTED, "raftd: there are no alarms: see `raftctl status`")
@@ -97,12 +99,13 @@ def alarm(call: Call, request: Message) -> None:
 
 
 def defragment(call: Call, _: Message) -> None:
-    """SQLite uses free pages again."""
+    """Report success without doing anything, because SQLite reuses free pages."""
     call.reply(pb.HeaderResponse())
 
 
 def version(call: Call, _: Message) -> None:
-    """Clients choose features by it. The cluster's has no patch level, as in etcd."""
+    """Serve /version, which clients use to select features. As in etcd, the cluster version always
+    has the patch level 0."""
     own = call.port.version
     body = {"etcdserver": own, "etcdcluster": f"{own.rpartition('.')[0]}.0"}
     call.reply_encoded(msgspec.json.encode(body))

@@ -1,4 +1,4 @@
-"""The changes of a revision as etcd's events: `Format`. Watchers with equal formats share them."""
+"""Encodes a revision's changes as etcd events. Watchers with equal `Format`s share the result."""
 
 from __future__ import annotations
 
@@ -16,14 +16,18 @@ from raftd.state_machine.kv.packing import PAGE_BYTES, Packed
 from raftd.state_machine.kv.queries import Event, Item
 
 _EVENT_BYTES = 100
+"""The estimated encoded size of an event, excluding its key and value."""
 
 
 class Events(NamedTuple):
-    """`parts` are encoded WatchResponses that lack the header and the watch's id, in pieces."""
+    """The encoded events of one revision, or of several up to `revision`."""
 
     revision: int
     parts: tuple[Pieces, ...] = ()
+    """Encoded WatchResponses without the header and watch ID. There are several if the response is
+    fragmented, and none if there is no event to send."""
     is_progress: bool = False
+    """This only reports that the watch has reached `revision`. False if events were filtered."""
 
     @property
     def size(self) -> int:
@@ -31,13 +35,15 @@ class Events(NamedTuple):
 
 
 class Format(msgspec.Struct, frozen=True):
-    """What a watcher wants of the changes. Calling it encodes one, also in a thread."""
+    """A watcher's protocol and options. Calling it encodes a change, and is safe in a thread."""
 
     protocol: type[Call]
     puts: bool
     deletions: bool
     previous: bool
+    """Include each key's previous version: etcd's `prev_kv`."""
     fragments: bool
+    """Split a revision into several responses of about MAX_REQUEST_BYTES: etcd's `fragment`."""
 
     def __call__(self, change: Change) -> Events:
         parts: list[Pieces] = []
@@ -63,8 +69,9 @@ class Format(msgspec.Struct, frozen=True):
         return Events(change.revision, tuple(parts), not change.events)
 
     def _wanted(self, change: Change) -> Iterator[tuple[Event, Item | None]]:
-        """Events with the version that their key had before the revision, which can change a key
-        twice."""
+        """Yield the events that pass the filters, each with its previous version if requested.
+
+        A revision can change a key twice. Both events then get the version from before it."""
         events, revision = change.events, change.revision
         twice = {
             each.key

@@ -1,7 +1,7 @@
-"""`Gate` lets large writes into the node a few at a time.
+"""`Gate` limits the total size of the large writes that are in flight.
 
 The node's limit for uncommitted bytes is shared with the Unix socket. Without the gate, a flood at
-the port would make that answer "busy", and so would an honest burst of large puts.
+the port, or a legitimate burst of large puts, would make calls on the socket fail with "busy".
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from raftd.etcd.call import Call
 from raftd.scheduler.scheduler import Scheduler
 
 SMALL_BYTES = 1 << 10
-"""Such requests never wait. The listener's budget limits their number."""
+"""Requests up to this size bypass the gate. The listener's budget limits their number."""
 BYTES_UNDER_WAY = 4 << 20
 _BYTES_PER_TURN = 64 << 10
 
@@ -21,8 +21,9 @@ class Gate:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._free = BYTES_UNDER_WAY
+        """Bytes that can still be admitted. The last call that is admitted can make it negative."""
         self._waiting: dict[object, dict[Call, None]] = {}
-        """Connections take turns."""
+        """The waiting calls of each connection, in order. Connections are served round-robin."""
 
     def enter(self, call: Call) -> None:
         """Dispatch the call, now or later."""
@@ -34,7 +35,7 @@ class Gate:
         self._admit()
 
     def _remove(self, call: Call) -> None:
-        """Its connection goes to the end of the queue."""
+        """Remove a waiting call, and move its connection to the end of the queue."""
         calls = self._waiting.pop(call.exchange.connection)
         del calls[call]
         if calls:
@@ -60,5 +61,5 @@ class Gate:
             self._admit_later()
 
     def _admit_later(self) -> None:
-        """In the next turn, and once."""
+        """Schedule `_admit` for the next turn of the event loop. Repeated requests run it once."""
         self._scheduler.next(partial(self._scheduler.soon, self._admit))

@@ -1,7 +1,7 @@
 """The JSON gateway: `JsonCall`.
 
-A stream of requests is JSON values, one after the other. A stream of responses has a line for each,
-{"result": ...}, and may end with {"error": ...}. Errors have the fields of all versions of etcd.
+A request stream is a sequence of JSON values. A response stream has one line per response,
+{"result": ...}, and may end with {"error": ...}. Errors include the fields of all etcd versions.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from raftd.http.output import Pieces
 
 JSON: Headers = ((b"content-type", b"application/json"),)
 _LONGEST_START = 64
-"""Of a message with one repeated field, up to its bracket."""
+"""The maximum bytes up to the opening bracket, in a message that has only one repeated field."""
 _ONE_RESPONSE = frozenset({Kind.QUICK, Kind.TASK})
 _HTTP = {
     Grpc.UNKNOWN: HTTPStatus.INTERNAL_SERVER_ERROR,

@@ -1,7 +1,7 @@
 """gRPC on HTTP/2: `GrpcCall`.
 
-Each message has five bytes before it: whether it is compressed, and its length. The status is in
-the trailers, or in the headers if there is no message.
+Each message has a five-byte prefix: a compression flag and the length. The status is in the
+trailers, or in the headers if there is no message.
 """
 
 from __future__ import annotations

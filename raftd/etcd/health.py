@@ -18,7 +18,7 @@ from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.exchange import TEXT
 
 Check = Callable[[Call], Awaitable[str]]
-"""Returns why it fails, or ""."""
+"""A health check. It returns the reason for its failure, or "" if it passes."""
 
 
 async def _read(call: Call, *, stale: bool) -> str:
@@ -62,7 +62,7 @@ def _target(call: Call) -> tuple[str, dict[str, list[str]]]:
 
 
 def health(call: Call, _: Message) -> None:
-    """/health"""
+    """Serve /health."""
 
     async def check() -> None:
         reason = await _read(call, stale=_target(call)[1].get("serializable") == ["true"])
@@ -73,7 +73,7 @@ def health(call: Call, _: Message) -> None:
 
 
 def checks(call: Call, _: Message) -> None:
-    """One of PATHS. As in etcd, `?verbose` lists the checks, and `?exclude=NAME` skips one."""
+    """Serve one of PATHS. As in etcd, `?verbose` lists the checks and `?exclude=NAME` skips one."""
     path, query = _target(call)
     page, _, only = path[1:].partition("/")
     skipped = set(query.get("exclude", ()))
@@ -96,7 +96,7 @@ def checks(call: Call, _: Message) -> None:
 
 
 async def _serving(call: Call, request: Message) -> Message:
-    """Unlike etcd, a node without a quorum does not say that it serves."""
+    """Return the gRPC serving status. Unlike in etcd, a node without a quorum is NOT_SERVING."""
     if request.service:
         return pb.HealthResponse(status="SERVICE_UNKNOWN")
     return pb.HealthResponse(status="NOT_SERVING" if await _read(call, stale=False) else "SERVING")

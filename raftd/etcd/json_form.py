@@ -1,8 +1,9 @@
-"""Messages as JSON, in the form of etcd's gateway: `first_value`, `from_json` and `to_json`.
+"""Converts messages to and from the JSON of etcd's gateway: `first_value`, `from_json`, `to_json`.
 
-Out: the names of the .proto file, integers as strings, bytes in base64, enums by name, and no
-defaults. In: also camelCase, and numbers for integers and enums; unknown fields are ignored.
-protobuf's json_format is not used, because it drops what is not base64, and so changes keys.
+Output uses the field names of the .proto file, integers as strings, bytes in base64 and enums by
+name, and omits default values. Input may also use camelCase names, and numbers for integers and
+enums. Unknown fields are ignored. protobuf's json_format is not used, because it drops characters
+that are not base64, which would silently change keys.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from raftd.etcd.status import invalid
 
 MAX_DEPTH = 32
 MAX_VALUES = 20_000
-"""Each costs a hundred bytes of memory, and may take only three in the text."""
+"""Values per request. Each takes about 100 bytes of memory, but as few as 3 bytes of text."""
 _LONG_LIST = 100
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _URL_SAFE = bytes.maketrans(b"-_", b"+/")
@@ -30,7 +31,7 @@ _decode = json.JSONDecoder(parse_float=Decimal).raw_decode
 
 
 def first_value(data: bytes | bytearray) -> tuple[object, int]:
-    """The JSON value with which `data` begins, and where it ends. Raises Failure."""
+    """Parse the first JSON value in `data`, and return it with its end offset. Raises Failure."""
     if data.count(b",") + data.count(b"[") + data.count(b"{") > MAX_VALUES:
         raise invalid(f"the request has more than {MAX_VALUES} JSON values")
     text = data.decode("latin-1")  # a character for each byte; no field of a request is text
@@ -45,7 +46,7 @@ def first_value(data: bytes | bytearray) -> tuple[object, int]:
 
 
 def from_json(kind: Any, value: object) -> Message:
-    """Raises Failure, which names the field."""
+    """Build a message of type `kind` from parsed JSON. Raises Failure, which names the field."""
     message = kind()
     if value is not None:
         _fill(message, value, "request")
@@ -106,7 +107,7 @@ def _scalar(field: Any, given: object) -> object:
 
 
 def _integer(given: object) -> int:
-    """Lua and JavaScript write some integers as 1e+15."""
+    """Convert a JSON value to an integer. Lua and JavaScript write some integers as 1e+15."""
     if isinstance(given, Decimal) and abs(given) < 2**64 and given == given.to_integral_value():
         return int(given)
     if type(given) is int or (isinstance(given, str) and _INTEGER.fullmatch(given)):
@@ -142,7 +143,8 @@ def _writer(field: Any) -> Callable[[Any], object]:
 
 
 def _list(write: Callable[[Any], object], values: Any) -> object:
-    """A long one is encoded at once: as objects, it would take several times the memory."""
+    """Convert a repeated field. A long list is encoded immediately, because Python objects would
+    take several times as much memory."""
     if len(values) <= _LONG_LIST:
         return [*map(write, values)]
     text = bytearray(b"[")

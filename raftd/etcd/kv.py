@@ -1,6 +1,6 @@
-"""The KV service. operations.py reads its requests, this calls the store, responses.py replies.
+"""The KV service: operations.py decodes a request, a handler here runs it, responses.py replies.
 
-short.py does all three for the usual requests.
+short.py is a fast path that does all three steps for the most common requests.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ def put(call: Call, request: Message) -> None:
 
 
 async def _change_lease(call: Call, assign: Assign) -> None:
-    """If neither the key nor the lease exists, a put names the lease, and a transaction the key."""
+    """Run a put that keeps the key's value and changes its lease.
+
+    If neither the key nor the lease exists, etcd's Put reports the missing lease, whereas a
+    transaction reports the missing key."""
     api, caller, timeout = call.api, call.caller, call.timeout
     try:
         done = await api.intervals.transact(

@@ -24,7 +24,7 @@ MIN_TTL = 2
 """As in etcd. With a TTL of 1, any slow renewal would leave less than a whole second."""
 MAX_TTL = 9_000_000_000
 _AT_ONCE = 256
-"""Keep-alives of one stream that are under way together."""
+"""The maximum number of keep-alives from one stream that are renewed in one batch."""
 
 
 async def grant(call: Call, request: Message) -> Message:
@@ -56,7 +56,7 @@ async def revoke(call: Call, request: Message) -> Message:
 
 
 async def keep_alive(call: Call) -> None:
-    """Responses are in the order of the requests. A lease that is gone has no TTL."""
+    """Serve a keep-alive stream, responding in request order. A missing lease gets TTL 0."""
     while (request := await call.receive()) is not None:
         ids = [request.ID]
         ids += [each.ID for each in islice(iter(call.receive_now, None), _AT_ONCE - 1)]
@@ -73,7 +73,7 @@ async def keep_alive(call: Call) -> None:
 async def _renew(call: Call, ids: list[int]) -> dict[int, int]:
     """Renew the leases, and return the TTL for each one that exists.
 
-    A renewal that has left less than a second is repeated."""
+    A renewal that leaves less than one second is repeated."""
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
     alive: dict[int, Held] = {}
     ttls: dict[int, int] = {}

@@ -1,8 +1,8 @@
-"""Stops a client that would take a lock although its lease has ended while it waited.
+"""Prevents a client from taking a lock if its lease expired while it was waiting.
 
-`etcdctl lock` 3.4, and `elect` in all versions, do not look at their own key again. Their last
-question is for the newest key under NAME/ that is older than their own. If there is none, `check`
-makes sure that their own still exists.
+`etcdctl lock` 3.4, and `elect` in all versions, do not check their own key again after waiting.
+Their last query asks for the newest key under NAME/ that is older than their own. If there is none,
+`check` verifies that their own key still exists.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftd.state_machine.kv.queries import Item
 
 
 def queue_of(name: bytes) -> tuple[bytes, bytes]:
-    """The interval of all keys under NAME/."""
+    """Return the interval of all keys under NAME/."""
     return name + b"/", name + b"0"
 
 
@@ -31,7 +31,7 @@ def applies_to(select: Select) -> bool:
 
 
 async def check(call: Call, select: Select) -> None:
-    """Raises Failure if the asker's key is gone. Other queries of this shape pass."""
+    """Raise Failure if the waiter's own key is gone. Unrelated queries of the same shape pass."""
     name, created = select.key[:-1], select.max_created + 1
 
     async def own(revision: int) -> tuple[Item, ...]:

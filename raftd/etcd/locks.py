@@ -1,7 +1,7 @@
-"""The services Lock and Election, by the rules of etcd's client library.
+"""The Lock and Election services, which follow the protocol of etcd's client library.
 
-Each candidate puts the key NAME/LEASE, and the oldest key under NAME/ wins. Each waits for the end
-of the one before it, so a handover wakes one waiter.
+Each candidate puts the key NAME/LEASE, and the oldest key under NAME/ wins. Each waiter watches
+only its predecessor's key, so releasing a lock wakes one waiter.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from raftd.state_machine.kv.queries import Found, Item, Transacted
 
 T = TypeVar("T")
 DEFAULT_TTL_MS = 60_000
-"""Of the lease that is made for a request without one. Nobody keeps it alive."""
+"""The TTL of the lease that is created for a request without one. That lease is never renewed."""
 _RETRY_INTERVAL = 0.2
 # etcd has no codes for the errors of these services.
 _NO_LEASE = Status(Grpc.UNKNOWN, status.LEASE_NOT_FOUND.text)
@@ -120,7 +120,7 @@ def _still_exists(request: Message) -> Condition:
 
 
 async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
-    """Queue, and return the own key when it is the oldest."""
+    """Join the queue, and return the caller's key once it is the oldest."""
     check(call.caller, Action.WRITE, name + b"/", prefix=True)
     is_made_here = not lease
     if is_made_here:
@@ -131,7 +131,7 @@ async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item
     try:
         return await _wait_in_queue(call, name, lease, value)
     except (Invalid, NotPermitted, Refused):
-        if is_made_here:  # the client never learns of it
+        if is_made_here:  # the client never learns the lease's ID, so it cannot revoke it
             with suppress(CallFailed):
                 await call.api.leases.revoke(lease, caller=_cleaner(call), timeout=call.timeout)
         raise
@@ -146,7 +146,7 @@ async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | Non
             while not await _is_first(call, name, own):
                 await call.turn()
     except trio.Cancelled:
-        # A client that has to ask another node keeps its place.
+        # A client that has to retry on another node keeps its place in the queue.
         if not (call.port.is_stopping or call.is_sent_away):
             queued.promise.when_done(lambda _: _leave(call, name, queued))
         raise
@@ -166,7 +166,8 @@ def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> Answer[Tr
 
 
 async def _is_first(call: Call, name: bytes, own: Item) -> bool:
-    """If it is not, this returns when the one before it has changed."""
+    """Return True if `own` is the oldest key. Otherwise, wait for its predecessor to change, and
+    return False."""
     exists = Condition(own.key, b"", "created", "=", own.created)
     look = Transaction((exists,), (predecessor(name, own.created),))
     done = await _patiently(lambda: _transact(call, look))
@@ -184,8 +185,10 @@ async def _is_first(call: Call, name: bytes, own: Item) -> bool:
 
 
 def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
-    """The client has given up. If its key has won meanwhile, it stays: the client may have asked
-    another node, which has told it so. Nobody waits for this; at worst the lease ends the key."""
+    """Remove the key of a client that has given up waiting, unless the key has won meanwhile.
+
+    A winning key stays, because another node may already have told the client that it won. The
+    result is not awaited: at worst, the key is deleted when its lease ends."""
     with suppress(CallFailed):
         (own,) = items_of(queued.decode(queued.promise.result()))
         has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
@@ -211,7 +214,7 @@ def _transact(call: Call, txn: Transaction) -> Answer[Transacted]:
 
 
 async def _patiently(read: Callable[[], Answer[T]]) -> T:
-    """Who waits for a lock also waits for the end of an election."""
+    """Retry `read` after temporary failures, so that lock waiters survive a leader election."""
     while True:
         with suppress(NoQuorum, Busy, OutcomeUnknown):
             return await read()

@@ -1,4 +1,4 @@
-"""The messages of etcd 3.5's API that raftd uses, as classes of protobuf: `pb.RangeRequest`.
+"""The messages of etcd 3.5's API that raftd uses, as protobuf classes: `pb.RangeRequest`.
 
 A field is `TYPE NAME`, with `[]` if it is repeated, and `|` if it belongs to the message's oneof.
 Fields are numbered from 1 on, unless `=NUMBER` follows. Code from protoc would tie raftd to the
@@ -99,7 +99,7 @@ _MESSAGES = {
     "StoredPermission": "int64 kind, bytes key, bytes range_end",
 }
 REPEATED: set[str] = set()
-"""The full names of repeated fields. Each version of protobuf has another way to ask for that."""
+"""The full names of repeated fields. The API to query this differs between protobuf versions."""
 
 
 def _add_field(message: Any, position: int, text: str) -> None:

@@ -10,8 +10,10 @@ import msgspec
 
 
 class Kind(Enum):
+    """The calling convention of a handler."""
+
     QUICK = auto()
-    """`handler(call, request)` sees to the reply."""
+    """`handler(call, request)` runs without a task, and arranges for the reply itself."""
     TASK = auto()
     """`await handler(call, request)` returns the response."""
     RESPONSES = auto()
@@ -21,12 +23,18 @@ class Kind(Enum):
 
 
 class Method(msgspec.Struct, frozen=True):
-    """`paths` are those for JSON, after /v3/."""
+    """An API method and its handler."""
 
     name: str
+    """SERVICE/METHOD, as in the gRPC path."""
     paths: str
+    """The JSON gateway's paths after /v3/, separated by spaces. Empty for pages such as /health,
+    gRPC health checks and unknown methods, none of which require a login."""
     request: Any
+    """The protobuf class of the request."""
     handler: Callable[..., Any]
     kind: Kind = Kind.TASK
     needs_store: bool = True
+    """Calls wait until the cluster has reached the feature level that the etcd API needs."""
     writes: bool = False
+    """The request can be a large write, so it passes through the `Gate`."""

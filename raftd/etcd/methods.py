@@ -1,4 +1,4 @@
-"""All methods of the port. `for_grpc` and `for_http` find one by the path of a request."""
+"""The table of the port's methods. `for_grpc` and `for_http` look up a method by request path."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""/metrics: `page` has those of etcd's series that mean the same in raftd, for existing alerts.
+"""Serves /metrics with those etcd series that mean the same in raftd, so existing alerts work.
 
-It asks no other node and reads no file, so it also answers when the node is in trouble. raftd's own
-series are at the metrics port.
+It contacts no other node and reads no file, so it still responds when the node is unhealthy.
+raftd's own series are on the metrics port.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raftd.http.exchange import Headers
 _TEXT: Headers = ((b"content-type", b"text/plain; version=0.0.4; charset=utf-8"),)
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 _LEAST_BOUND, _LARGEST_BOUND = 0.001, 8.192
-"""Of etcd's buckets. A sum over both kinds of server needs the same."""
+"""The range of etcd's buckets. Aggregating over etcd and raftd servers requires equal buckets."""
 
 
 def page(call: Call, _: Message) -> None:

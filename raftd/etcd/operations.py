@@ -1,4 +1,4 @@
-"""Requests of the KV service as operations of the store. Each function raises Failure."""
+"""Translates KV requests into store operations. An invalid request raises Failure."""
 
 from __future__ import annotations
 
@@ -79,11 +79,14 @@ def condition_of(compare: Message) -> Condition:
 
 
 class Translation:
-    """`txn` is the transaction of a request. It `is_serializable` if all its operations are."""
+    """Translates and validates a TxnRequest.
+
+    `txn` is the result. `is_serializable` is true if it consists only of serializable reads."""
 
     def __init__(self, request: Message) -> None:
         self.is_serializable = True
         self._left = MAX_OPERATIONS
+        """How many more comparisons and operations are allowed, across all nesting levels."""
         self.txn = self._transaction(request)
         for branch in (self.txn.then, self.txn.otherwise):
             if len(branch) > 1 or any(isinstance(each, Transaction) for each in branch):
@@ -115,9 +118,11 @@ class Translation:
 
 
 def _changes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Remove]]:
-    """The keys that a branch may put, and its deletions. No key may be put twice, or be put and
-    deleted, whichever way the comparisons go. Like etcd, this overlooks deletions without an upper
-    end, and those in a later nested transaction."""
+    """Return the keys that a branch may put, and its deletions.
+
+    Raises Failure if, for any outcome of the comparisons, a key is put twice or both put and
+    deleted. Like etcd, this ignores deletions without an upper bound, and those in a later nested
+    transaction."""
     put: set[bytes] = set()
     removals = [each for each in branch if isinstance(each, Remove)]
     for txn in (each for each in branch if isinstance(each, Transaction)):

@@ -1,4 +1,4 @@
-"""The etcd port: `Port`. It turns each request into a `Call`, and has what calls share."""
+"""`Port` turns each request to the etcd port into a `Call`, and holds the calls' shared state."""
 
 from __future__ import annotations
 
@@ -33,27 +33,30 @@ from raftd.scheduler.scheduler import Scheduler
 log = logging.getLogger("raftd.etcd")
 
 STREAMS = 4096
-"""Calls at a time on one connection of HTTP/2."""
+"""The limit on concurrent calls on one HTTP/2 connection."""
 MEMORY_BYTES = 128 << 20
-"""It allows fewer calls than may wait in the node, so some are left for the Unix socket."""
+"""The port's memory budget. It admits fewer calls than the node can queue, which leaves capacity
+for the Unix socket."""
 _TIMEOUT = 5.0
-"""Seconds for a call, plus two election timeouts, as in etcd."""
+"""The base timeout of a call in seconds. As in etcd, two election timeouts are added."""
 _LEADERLESS_TIMEOUTS = 3
-"""Election timeouts without a leader, after which streams with `hasleader` end."""
+"""Streams with the `hasleader` header end after this many election timeouts without a leader."""
 
 
 class Port:
     def __init__(self, scheduler: Scheduler, api: Api, settings: Etcd, data_dir: Path) -> None:
-        """Raises CredentialsError."""
+        """Set up the port without listening yet. Raises CredentialsError."""
         self.scheduler = scheduler
         self.api = api
         self.timeout = _TIMEOUT + 2 * api.endpoints.election_timeout
         self.crowd = Crowd(scheduler)
+        """Spreads mass wake-ups and cancellations of tasks over several turns of the event loop."""
         self.gate = Gate(scheduler)
         self.encoding = trio.Lock()
-        """One call at a time encodes a large response."""
+        """Held while a large response is encoded in memory, to allow only one at a time."""
         self.is_stopping = False
         self.version = settings.version
+        """The etcd version that the port reports to clients."""
         limits = Limits(settings.connections, in_flight=STREAMS, memory_bytes=MEMORY_BYTES)
         self.listener = Listener(scheduler, self._handle, limits, Http2)
         self._settings = settings
@@ -61,11 +64,14 @@ class Port:
         self.callers = Callers(api, self.admission, self.listener)
         self.attempts = Attempts()
         self._lasting: set[Call] = set()
+        """Streams and lock waiters, which have no time limit. See `lasting`."""
         ids = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
         self._response = pb.HeaderResponse(header=ids)
         self._header = self._response.header
+        """The header inside `_response`. `header` overwrites and returns it for every response."""
         self._encoded = b""
         self._encoded_for: object = None
+        """The cache key of `_encoded`: the encoding function, the revision and the term."""
         self.short = ShortPath(self, kv.read)
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -116,21 +122,26 @@ class Port:
         return True
 
     async def _begin_with_first_leader(self, call: Call) -> None:
-        """Clients reconnect sooner after a restart than the leader does, and some of them treat
+        """Wait for the first leader since this node started, then begin the call.
+
+        After a restart, clients reconnect sooner than the leader does, and some of them treat
         "no leader" as the end of a watch."""
         await self.api.endpoints.first_leader(call.timeout)
         self.scheduler.soon(partial(self.callers.begin, call))
 
     def header(self, revision: int | None = None) -> Message:
-        """The header of a response, by default for the newest revision. The next call changes it,
-        so put it into a message at once."""
+        """Return a response header for `revision`, by default the newest one.
+
+        The object is reused, so copy it into a message before calling this method again."""
         header = self._header
         header.revision = self.api.intervals.revision if revision is None else revision
         header.raft_term = self.api.endpoints.term
         return header
 
     def encoded_header(self, encode: Callable[[Message], bytes], revision: int) -> bytes:
-        """A response with only its header. Those that are made together mostly have the same."""
+        """Return an encoded response that contains only a header.
+
+        The last result is cached, because consecutive responses usually have the same header."""
         wanted = encode, revision, self.api.endpoints.term
         if wanted != self._encoded_for:
             self.header(revision)
@@ -139,7 +150,8 @@ class Port:
 
     @contextmanager
     def lasting(self, call: Call) -> Iterator[None]:
-        """The call has no time limit. The port ends it when the client should ask another node."""
+        """Register a call that has no time limit, so the port can end it when the client should
+        switch to another node."""
         self._lasting.add(call)
         try:
             yield

@@ -1,7 +1,8 @@
-"""Results of the store as responses of the KV service: `reply` and `reply_txn`.
+"""Encodes the store's results as KV responses: `reply` and `reply_txn`.
 
-A small response is one message of protobuf. One with many items is encoded page by page, in turns
-with other calls. If the store has returned listings instead of items, streaming.py sends it.
+A small response is built as one protobuf message. A response with many items is encoded page by
+page, taking turns with other calls. If the store returns listings instead of items, streaming.py
+sends the response.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from raftd.state_machine.kv.queries import Found, Item, Listing, Transacted
 _FEW_ITEMS = 1000
 _ITEM_BYTES = 100
 _CALLS_OF_PAGE = 64
-"""To encode a page takes as long as so many quick calls."""
+"""The scheduling cost of encoding one page, measured in quick calls."""
 
 
 class _Form(NamedTuple):
-    """How the result of an operation is sent: its `field` in a transaction, and its message."""
+    """How to encode an operation's result: its `field` in ResponseOp, and its message class."""
 
     field: str
     kind: Message
@@ -52,7 +53,7 @@ def reply_txn(wanted: Transaction, call: Call, done: Transacted) -> None:
 
 
 def items_of(result: Found | Transacted) -> Sequence[Item]:
-    """Without those that are only listed."""
+    """Return the items in a result, excluding those for which it has only a listing."""
     if isinstance(result, Found):
         return result.items
     return [item for each in result.results for item in items_of(each)]
@@ -135,7 +136,9 @@ async def _reply_large(
 
 
 async def _reply_from_memory(call: Call, make: Callable[[], Awaitable[Pieces]]) -> None:
-    """Only one is made at a time: of several half ones, none might get enough memory."""
+    """Build a large response in memory and send it.
+
+    Only one is built at a time, because several partial responses could starve each other."""
     try:
         async with call.port.encoding:
             pieces = await make()
@@ -181,7 +184,7 @@ async def _txn_pieces(call: Call, wanted: Transaction, done: Transacted, header:
 
 
 def _after(call: Call, head: Message, parts: list[Pieces]) -> Pieces:
-    """One message with the fields of `head`, and the repeated field of `parts`."""
+    """Return one message with the fields of `head`, followed by the repeated field of `parts`."""
     if not parts:
         return [call.encode(head)]
     first, *more = call.join(parts)

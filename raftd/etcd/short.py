@@ -1,8 +1,8 @@
-"""`ShortPath` answers the three usual requests with less work: get, put and compare-and-put.
+"""`ShortPath`: a fast path for the three most common requests, get, put and compare-and-put.
 
-kv.py offers it each request first. It declines whatever is unusual, and its responses are the same
-as those of the long path, byte for byte. `Call` has admitted the request by then, and raftd.api
-checks rights and limits as for any other.
+kv.py offers it each request first, and falls back to the general (long) path if it declines. Both
+paths produce byte-for-byte identical responses. `Call` has already admitted the request, and
+raftd.api checks rights and limits as usual.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from raftd.etcd.port import Port
 
 MAX_GETS = 512
-"""Under way at a time. Their responses may all be made in one turn of the event loop."""
+"""The limit on gets in flight, because all their responses may be built in one event loop turn."""
 _TICK = 0.01
 """Seconds. Gets share a query if their timeouts end in the same tick."""
 
@@ -34,7 +34,7 @@ _Gets = list[tuple[Call, bytes]]
 
 
 class ShortPath:
-    """`get`, `put` and `txn` return False, and have done nothing, if the request is unusual."""
+    """The fast path. `get`, `put` and `txn` return False, without side effects, to decline."""
 
     def __init__(self, port: Port, long_get: Callable[[Call, Select], None]) -> None:
         self._port = port
@@ -42,9 +42,10 @@ class ShortPath:
         self._endpoints = port.api.endpoints
         self._long_get = long_get
         self._gathered: dict[tuple[Caller, int], _Gets] = {}
-        """The gets of this turn, by their caller and the ticks of their timeout."""
+        """The gets of this turn, grouped by caller and timeout in ticks. Each group is a query."""
         self._gets = 0
-        # Messages that are used again. Only numbers are set: protobuf would keep all old bytes.
+        """The number of gets that are gathered or awaiting their query. At most MAX_GETS."""
+        # Reused messages. Only numbers are set in them, because protobuf would keep all old bytes.
         self._put = pb.PutResponse(header=port.header(0))
         self._succeeded = pb.TxnResponse(header=port.header(0), succeeded=True)
         self._put_header = self._put.header
@@ -59,7 +60,7 @@ class ShortPath:
             return False
         if caller.rights is not None:
             self._intervals.check_level()
-            check(caller, Action.READ, key)  # now, or its denial would be that of the others
+            check(caller, Action.READ, key)  # check now, or a denial would fail the whole group
         if not self._gathered:
             self._port.scheduler.soon(self._read)
         group = caller, math.ceil(call.timeout / _TICK)
@@ -103,7 +104,7 @@ class ShortPath:
                 call.reply(response)
 
     def _leave_to_long_path(self, call: Call, key: bytes, began: float) -> None:
-        """That reads each value only when there is room for it."""
+        """Retry a get on the long path, which reads a value only when there is room to send it."""
         if not call.exchange.is_gone:
             call.timeout -= self._port.scheduler.now - began
             try:
@@ -128,7 +129,7 @@ class ShortPath:
         header.revision, header.raft_term = changed.revision, self._endpoints.term
         call.reply(self._put)
 
-    # ---- one comparison; then put a key, or else perhaps get one
+    # ---- one comparison, one put on success, and at most one get on failure
 
     def txn(self, call: Call, request: Message) -> bool:
         compare, success, failure = request.compare, request.success, request.failure
@@ -159,9 +160,9 @@ class ShortPath:
 
 
 def _asks_only_for(key: bytes, request: Message) -> bool:
-    """Whether a RangeRequest has only its key, and perhaps a limit of 1, as from Kubernetes.
+    """Return whether a RangeRequest has only a key, and perhaps `limit=1` as Kubernetes sends.
 
-    Any other field makes it longer. To read them all would take five times as long."""
+    Any other field would increase the encoded size. Reading all fields takes five times as long."""
     around_key = 2 if len(key) < 128 else 3
     rest: int = request.ByteSize() - len(key) - around_key
     return bool(key) and (rest == 0 or (rest == 2 and request.limit == 1))

@@ -1,6 +1,6 @@
-"""The files of `etcdctl snapshot save`: `write` makes one. raftd.offline.etcd reads them.
+"""Writes files in the format of `etcdctl snapshot save`. raftd.offline.etcd reads them.
 
-Such a file is a bbolt database and its SHA-256. These buckets matter:
+Such a file is a bbolt database followed by its SHA-256. These buckets matter:
 
     key         each change of a key as a KeyValue, by revision. "t" after that marks a deletion
     lease       ID and TTL of each lease
@@ -38,8 +38,10 @@ def write(file: BinaryIO, contents: Contents, progress: Callable[[int], object] 
 
 
 def _changes(contents: Contents, progress: Callable[[int], object]) -> Iterator[bbolt.Pair]:
-    """etcdutl takes the last change for the store's revision, in `status` and --bump-revision. So
-    the last one deletes a key that no client has."""
+    """Yield the entries of the `key` bucket: one per key, followed by a dummy deletion.
+
+    etcdutl takes the store's revision from the last change, in `status` and --bump-revision. The
+    last entry therefore deletes, at that revision, a key that no client uses."""
     number = 0
     for number, item in enumerate(contents.items(), 1):
         change = pb.KeyValue(

@@ -13,7 +13,7 @@ from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 
 PATIENCE = 60.0
-"""Seconds for which a client may read nothing. The next one waits for it."""
+"""Seconds after which a client that reads nothing is aborted, because it blocks other snapshots."""
 _PIECE_BYTES = 128 << 10
 _NOT_READ = Status(Grpc.UNAVAILABLE, f"raftd: the snapshot was not read for {PATIENCE:g} s")
 

@@ -1,7 +1,7 @@
-"""How a call fails for etcd's clients: `Status`, and `status_of` for an exception of raftd.
+"""The errors that etcd's clients see: `Status`, and `status_of`, which maps raftd's exceptions.
 
-Clients know errors by their code and their exact text. UNAVAILABLE makes them try again or ask
-another node, so it is the answer to each failure that the tables here do not name.
+Clients recognize errors by code and exact text. UNAVAILABLE makes them retry or switch to another
+node, so it is the default for any failure that the tables here do not list.
 """
 
 from __future__ import annotations
@@ -107,13 +107,13 @@ _WITH_OWN_TEXT: dict[str, Grpc] = {
 
 
 def as_reason(outcome: Status) -> str:
-    """The `cancel_reason` of a watch."""
+    """Format a status as the `cancel_reason` of a watch, in the wording of Go's gRPC library."""
     code = outcome.code.name.title().replace("_", "")
     return f"rpc error: code = {code} desc = {outcome.text}"
 
 
 def status_of(error: Exception) -> Status:
-    """An unexpected exception is logged."""
+    """Return the status for an exception. Log the exception if it is unexpected."""
     if isinstance(error, ExceptionGroup):
         return status_of(error.exceptions[0])
     if isinstance(error, Failure):

@@ -1,4 +1,4 @@
-"""Sends a response that is too large for memory: `Deferred` is a part of it, `send` sends all.
+"""Streams a response that is too large for memory. `Deferred` is a part that is read on demand.
 
 The store returns a `Listing` instead of the items, which fixes their versions and their order. Each
 page of items is read, encoded and sent only when the client has room for it. No transaction of
@@ -30,9 +30,9 @@ _RETRIES, _RETRY_INTERVAL = 120, 0.5
 read are disconnected after half that time, which frees their memory."""
 _PAGE_KEYS = 1000
 _CALLS_OF_PAGE = 128
-"""To encode a page takes as long as so many quick calls."""
+"""The scheduling cost of encoding one page, measured in quick calls."""
 _CLOSING_BYTES = 2
-"""`Call.join` may remove so many bytes from the end of a page."""
+"""The bytes that `Call.join` may remove from the end of a page: "]}" in JSON."""
 _OVERLOADED = Status(
     Grpc.UNAVAILABLE, "raftd: the node is too busy to finish this response; try again later"
 )
@@ -59,8 +59,9 @@ class Deferred:
         self._encode = encode
         self._count = len(found.listing.events)
         self._size = len(head)
+        """The encoded length. It includes the items only if `measure` had to count them."""
         self._closing = b""
-        """The end of the last page, which is sent with the next one."""
+        """The withheld end of the previous page, which is joined with the next page."""
 
     def __len__(self) -> int:
         return self._size
@@ -97,8 +98,10 @@ class Deferred:
         return True
 
     async def _each_page(self, take: Callable[[Any, int], bool], *, size_only: bool) -> None:
-        """Call `take` with each page and its position. If that has no memory, it returns False.
-        The page is then dropped and read again later, because no budget would count it."""
+        """Call `take` with each page and its start position.
+
+        `take` returns False if it is out of memory. The page is then dropped and read again later,
+        because no budget would account for it in the meantime."""
         start, keys, retries = 0, _PAGE_KEYS, 0
         while start < self._count:
             page = await self._read(slice(start, start + keys), size_only)
@@ -112,7 +115,7 @@ class Deferred:
                 raise Failure(_OVERLOADED)
 
     async def _read(self, positions: slice, size_only: bool) -> Found | Measured | None:
-        """Return None if the node is busy."""
+        """Read or measure one page. Return None if the node is busy."""
         call = self._call
         await call.turn(_CALLS_OF_PAGE)
         try:
@@ -137,7 +140,7 @@ def hold(call: Call, listings: list[Listing]) -> None:
 
 
 def _check_size(call: Call, size: int) -> None:
-    """Raises Failure."""
+    """Raise Failure if `size` exceeds the protocol's limit for a response."""
     most = call.MAX_RESPONSE_BYTES
     if most is not None and size > most:
         text = f"raftd: the response would have more than {most} bytes"

@@ -1,8 +1,9 @@
 """The Watch service: `watch` serves a stream, on which the client creates and cancels watches.
 
-Each watch has a task. The answer to a progress request says that all watches of the stream are at
-one revision, and clients resume from there. So that revision is a barrier: the answer goes out when
-every watch has reached it, and until then none sends anything newer.
+Each watch has a task. The response to a progress request tells the client that all watches of the
+stream have reached one revision, and clients resume from there. That revision is therefore a
+barrier: the response is sent when every watch has reached it, and until then no watch sends
+anything newer.
 """
 
 from __future__ import annotations
@@ -20,12 +21,17 @@ from raftd.etcd.status import Failure, Grpc, as_reason, status_of
 from raftd.scheduler.crowd import Signal
 
 NO_WATCH = -1
+"""The watch ID in a response that rejects a watch, or that reports the whole stream's progress."""
 QUIET_INTERVAL = 600.0
-"""Seconds after which `progress_notify` repeats a revision. It tells a new one much sooner."""
+"""Seconds after which `progress_notify` repeats a revision. A new revision is reported sooner."""
 _WATCH_BYTES = 6 << 10
+"""The cost of one watch in the port's memory budget, excluding its keys."""
 _BURST_BYTES = 4 << 20
+"""The limit on unsent bytes while one revision is sent to many watches. See `takes_now`."""
 _BATCH_BYTES = 64 << 10
+"""The size limit for combining several revisions into one response."""
 _BYTES_OF_CALL = 2 << 10
+"""Sending this many bytes has the scheduling cost of one quick call."""
 _RETRY_INTERVAL = 0.2
 
 
@@ -47,25 +53,29 @@ class _Stream:
     def __init__(self, call: Call) -> None:
         self.call = call
         self.barrier: float = math.inf
-        """The revision with which a progress request is about to be answered."""
+        """The revision of the pending progress response, or infinity if none is pending."""
         self.held_back: list[Signal] = []
-        """Wakes the watches whose next events are beyond the barrier."""
+        """Signals that wake the watches whose next events are beyond the barrier."""
         self._awaited: _Watcher | None = None
-        """The watch that has to reach the barrier next."""
+        """The watch that `report_progress` is waiting for to reach the barrier."""
         self._has_reached = trio.Event()
         self._watchers: dict[int, _Watcher] = {}
         self._next_id = 0
+        """The next ID to try if the client does not choose one."""
         self._begun = 0
-        """The last revision that a watch has found room for."""
+        """The last revision that `takes_now` accepted while the stream had room."""
         self._queue = trio.StrictFIFOLock()
+        """Orders the tasks that wait for room in the response."""
 
     @property
     def has_room(self) -> bool:
         return self.call.exchange.has_room and not self._queue.locked()
 
     def takes_now(self, revision: int) -> bool:
-        """A revision that one watch has found room for gets more room for the others, because to
-        wake them costs ten times as much."""
+        """Return whether a watch may send `revision` immediately, without waking its task.
+
+        Once one watch has found room for a revision, the others may exceed the usual limit for that
+        revision, because waking their tasks costs ten times as much."""
         if revision > self.barrier:
             return False
         if self.has_room:
@@ -79,7 +89,7 @@ class _Stream:
         )
 
     async def room(self) -> None:
-        """Watches take turns, so a busy one cannot keep all room for itself."""
+        """Wait for room in the response. Watches take turns, so a busy one cannot starve others."""
         if not self.has_room:
             async with self._queue:
                 await self.call.room()
@@ -130,8 +140,10 @@ class _Stream:
             self.reached(watcher, math.inf)
 
     async def report_progress(self) -> None:
-        """As in etcd, there is no answer if the stream has no watch, or one that is ahead of this
-        node: its client would resume from the older revision, and get events twice."""
+        """Respond to a progress request once all watches have reached the current revision.
+
+        As in etcd, there is no response if the stream has no watch, or has one that is ahead of
+        this node: its client would resume from the older revision, and get events twice."""
         revision = self.call.api.intervals.revision
         if any(watcher.position > revision for watcher in self._watchers.values()):
             return
@@ -164,8 +176,10 @@ class _Watcher:
         self.position: int = max(0, start - 1) if start else call.api.intervals.revision
         """All events up to this revision have been sent."""
         self.size = _WATCH_BYTES + len(request.key) + len(request.range_end)
+        """The bytes that this watch holds in the port's memory budget."""
         self._scope = trio.CancelScope()
         self.is_cancelled = False
+        """Set immediately on cancellation. The task may stop later, and must send nothing more."""
         self._encoded_id = call.encode(pb.WatchResponse(watch_id=watch_id))
         self._stream = stream
         self._notifies: bool = request.progress_notify
@@ -197,7 +211,7 @@ class _Watcher:
             self._stream.call.fail(error)
         finally:
             self.is_cancelled = True
-            del self.watch  # it refers to this one
+            del self.watch  # break the reference cycle
             self._stream.call.exchange.release()
 
     async def _follow(self) -> None:
@@ -206,8 +220,8 @@ class _Watcher:
                 await self._deliver(await self._next())
         except CallFailed as error:
             if self.is_cancelled:
-                return  # its id may be another's by now
-            # A client would resume after the header's revision, so there is none.
+                return  # another watch may have its ID by now
+            # A client would resume after the header's revision, so send revision 0.
             if isinstance(error, Trimmed):
                 self._stream.cancel(self.id, 0, compact_revision=error.first + 1)
             else:
@@ -245,7 +259,8 @@ class _Watcher:
         await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
 
     def _with_later(self, events: Events) -> Events:
-        """As in etcd, a watch that catches up gets several revisions in one response."""
+        """Append later revisions that are ready. As in etcd, a watch that is catching up gets
+        several revisions in one response."""
         stream, parts, left = self._stream, [*events.parts], _BATCH_BYTES - events.size
 
         def fits(later: Events) -> bool:
@@ -281,7 +296,7 @@ class _Watcher:
 
 
 def _reason_of(error: CallFailed) -> str:
-    """Why a watch is cancelled. Raises Failure if the client should resume it on another node."""
+    """Return a watch's `cancel_reason`. Raises Failure if the client should resume elsewhere."""
     outcome = status_of(error)
     if outcome.code is Grpc.UNAVAILABLE:
         raise Failure(outcome)

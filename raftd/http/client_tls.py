@@ -1,4 +1,4 @@
-"""`ClientTls`: the TLS of the members, with the rules for remote clients."""
+"""`ClientTls`: the members' TLS implementation, with the rules for accepting remote clients."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from raftd.transport.tls import Session, Tls, verified_chain
 from raftd.transport.trust import Certified, Trust
 
 _UNKNOWN = {2, 18, 19, 20, 21}
-"""OpenSSL's X509_V_ERR codes for a certificate that leads to none that is trusted."""
+"""OpenSSL's X509_V_ERR codes for a certificate that does not chain to a trusted one."""
 
 
 class ClientTls(Tls):
-    """It accepts the `listed` certificates, and those from the authority of `credentials`. If
-    certificates are `optional`, it also accepts a client that shows none."""
+    """Accepts the `listed` certificates, and those issued by the CA in `credentials`.
+
+    If certificates are `optional`, it also accepts a client that presents none."""
 
     def __init__(
         self, credentials: Credentials, listed: dict[bytes, str], *, optional: bool = False
@@ -35,13 +36,13 @@ class ClientTls(Tls):
         return "its certificate is not listed in `raftctl clients`, nor from the CA in ca_file"
 
     def reason_for(self, error: ssl.SSLError) -> str:
-        """Why a handshake has failed."""
+        """Return the reason for a failed handshake."""
         if getattr(error, "verify_code", 0) in _UNKNOWN:
             return self.unknown
         return getattr(error, "verify_message", str(error.reason).lower().replace("_", " "))
 
     def name_of(self, sock: ssl.SSLSocket) -> str:
-        """Who has made this handshake. Raises ssl.SSLError if the client is not accepted."""
+        """Return the client's name after a handshake. Raises ssl.SSLError to reject the client."""
         if self._optional and sock.getpeercert(binary_form=True) is None:
             return ""
         try:
@@ -61,7 +62,9 @@ class ClientTls(Tls):
         return name
 
     def _withdrawn(self, listed: bytes) -> str | None:
-        """Its start does not count: the host that has just made it may have a faster clock."""
+        """Return why a listed certificate is no longer valid (revoked or expired), or None.
+
+        Its start date is ignored, because the issuing host's clock may be ahead."""
         issued = x509.certificate(listed)
         if any(each.contains(issued) for each in self._revoked):
             return revocation.REVOKED

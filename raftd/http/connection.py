@@ -1,4 +1,4 @@
-"""The socket of one client: `Connection` does TLS, reads in turns, and writes without blocking.
+"""`Connection`: one client's socket, with TLS, fairly scheduled reads and non-blocking writes.
 
 A `Session` (http1.py, http2.py) turns its bytes into exchanges. Nothing is read while requests wait
 for their turn or the socket is full, so a client that sends too much only fills its own buffers.
@@ -26,21 +26,22 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftd.http")
 
 READ_BYTES = 16 << 10
-"""The largest record of TLS: with less, OpenSSL would keep bytes that epoll does not report."""
+"""The largest TLS record. With less, OpenSSL would buffer bytes that epoll does not report."""
 WRITE_BYTES = 128 << 10
 UNSENT_BYTES = 16 << 20
-"""No more responses are made for a connection that has so many."""
+"""No more responses are built for a connection that has this many unsent bytes."""
 _WRITES_PER_TURN = 16
 _CALLS_PER_TURN = 128
 _BYTES_OF_CALL = 256
-"""To parse so many bytes takes at least as long as a call."""
+"""Parsing this many bytes takes at least as long as one call."""
 _CALLS_OF_HANDSHAKE = 32
 _HTTP2 = b"PRI "
 
 
 class Client(msgspec.Struct, frozen=True):
-    """It has connected from the IP address `host` to `local_host`. `certificate` (DER) and the
-    `name` in it are empty if it has shown none."""
+    """The remote end of a connection from the IP address `host` to `local_host`.
+
+    `certificate` (DER) and its `name` are empty if the client presented no certificate."""
 
     host: str
     local_host: str
@@ -55,7 +56,7 @@ class Session(Protocol):
 
     @property
     def is_over(self) -> bool:
-        """The connection can be closed when all output is sent."""
+        """Whether the connection can be closed once all output is sent."""
 
     @property
     def wants_input(self) -> bool: ...
@@ -63,10 +64,10 @@ class Session(Protocol):
     def receive(self, data: bytes) -> None: ...
 
     def end_input(self) -> None:
-        """The client has left, or has closed only its own direction."""
+        """Handle the end of input: the client has disconnected, or has half-closed the socket."""
 
     def take_output(self) -> bytes:
-        """About WRITE_BYTES at most."""
+        """Remove and return pending output, at most about WRITE_BYTES."""
 
     def check(self, now: float) -> None:
         """Enforce the time limits."""
@@ -87,7 +88,7 @@ class Connection:
         self.news: dict[Exchange, None] = {}
         """Exchanges with input that their handlers have not seen."""
         self.cramped: dict[Exchange, list[Callable[[], None]]] = {}
-        """Who waits for room in which response."""
+        """For each exchange, the callbacks that are waiting for room in its response."""
         self.unsent = 0
         self._listener = listener
         self._memory = listener.budget.memory
@@ -119,7 +120,9 @@ class Connection:
         self._held -= size
 
     def queue(self, size: int) -> bool:
-        """Count unsent bytes. A few always fit, so that a write or an error gets its answer."""
+        """Count unsent bytes against the budget. Return False if they do not fit.
+
+        A small amount always fits, so that a write or an error always gets its response."""
         if size <= EXCHANGE_BYTES:
             self._memory.free -= size
             self._held += size
@@ -140,7 +143,7 @@ class Connection:
     # ---- reading
 
     def resume(self) -> None:
-        """Wait for a turn or for input, as far as there is room for it."""
+        """Schedule the next step: a turn for pending requests, or a read if there is room."""
         if self.news:
             self.poller.wait_turn(self)
         elif not self._may_read:
@@ -161,8 +164,10 @@ class Connection:
         return self._session is None or self._session.wants_input
 
     def take_turn(self) -> int:
-        """It reads until nothing is left, so that calls begin together: a read of TLS returns only
-        one record, and a client may send one for each request."""
+        """Read and dispatch requests for one turn, and return the cost.
+
+        It reads until nothing is left, so that calls begin together: a TLS read returns only one
+        record, and a client may send one record per request."""
         cost = 0
         try:
             cost = self._step()
@@ -259,7 +264,7 @@ class Connection:
         self._blocked_since = None
         self.flush_soon()
 
-    # ---- the end
+    # ---- timeouts and closing
 
     def check(self, now: float) -> bool:
         if self._session is None:
@@ -274,7 +279,7 @@ class Connection:
         return not self._is_closed
 
     def stop(self) -> None:
-        """Close after the requests that are under way."""
+        """Close the connection once the requests in flight have completed."""
         if self._session is None:
             self.close()
         else:

@@ -1,8 +1,9 @@
 """One request and its response, in any version of HTTP: `Exchange`.
 
 A listener calls its handler with each exchange when the headers have arrived. The body may come
-later. The handler must not block; it answers, at once or later, with `respond`, or with `begin`,
-`send` and `end` or `abort`. These do nothing after the response has ended or the client has gone.
+later. The handler must not block. It responds, immediately or later, with `respond`, or with
+`begin`, `send` and `end` or `abort`. These do nothing once the response has ended or the client has
+disconnected.
 """
 
 from __future__ import annotations
@@ -22,18 +23,20 @@ Headers = tuple[tuple[bytes, bytes], ...]
 TEXT: Headers = ((b"content-type", b"text/plain; charset=utf-8"),)
 MAX_HEADER_BYTES = 16 << 10
 EXCHANGE_BYTES = 8 << 10
-"""What an exchange counts for in the budget, besides its headers and bodies."""
+"""The fixed cost of an exchange in the memory budget, excluding its headers and bodies."""
 BRIEF_BYTES = 2 << 10
-"""That includes a response of this size: see `respond_briefly`."""
+"""EXCHANGE_BYTES already covers a response of this size. See `respond_briefly`."""
 ROOM_BYTES = 256 << 10
-"""A response with so many unsent bytes has no room for more."""
+"""A response with this many unsent bytes has no room for more."""
 BACKLOG_BYTES = 32 << 10
 """The client of a stream has to wait while so many of its bytes are not consumed."""
 NO_MEMORY = "the memory for the clients of this port is used up; try again later"
 
 
 class Exchange(ABC):
-    """It is a `Recipient` (raftd.scheduler.promise). `held` bytes were taken for it."""
+    """A request and its response. Implements `Recipient` (raftd.scheduler.promise).
+
+    `held` is the number of bytes that have already been taken from the budget for it."""
 
     is_complete = False
     """The whole request has arrived."""
@@ -43,14 +46,16 @@ class Exchange(ABC):
     is_gone = False
     """The response has ended, or the client no longer wants it."""
     problem: tuple[int, str] | None = None
-    """Why the rest of the body is discarded: the status and the text to answer with."""
+    """The HTTP status and text to respond with if the rest of the body is being discarded."""
     waiting_since: float | None = None
+    """The scheduler time since which a message has been incomplete. See `expect_more`."""
     unsent = 0
     on_input: Callable[[], object] | None = None
-    """Is called when `body`, `is_complete` or `problem` have changed."""
+    """Called when `body`, `is_complete` or `problem` has changed."""
     on_close: Callable[[], object] | None = None
     _is_handled = False
     _users = 1
+    """A reference count: one until `close`, plus one per `retain`. At 0, the budget is released."""
 
     def __init__(
         self,
@@ -65,7 +70,7 @@ class Exchange(ABC):
         self.path = path
         self.headers = headers
         self.body = bytearray()
-        """What has arrived and was not consumed."""
+        """The part of the request body that has arrived and has not been consumed."""
         self._held = held
 
     # ---- the request
@@ -75,7 +80,7 @@ class Exchange(ABC):
         return self.is_stream and len(self.body) >= BACKLOG_BYTES and not self.is_gone
 
     def expect_more(self) -> None:
-        """A message is incomplete. It becomes a `problem` if the rest takes too long."""
+        """Start the timeout for an incomplete message. `problem` is set if it expires."""
         if self.waiting_since is None:
             self.waiting_since = self.connection.scheduler.now
 
@@ -92,16 +97,18 @@ class Exchange(ABC):
             self.connection.resume()
 
     def hold(self, size: int) -> bool:
-        """Count bytes against the budget until the exchange is over, or give some back. Returns
-        False if there are too few."""
+        """Count `size` bytes against the budget until the exchange is over; a negative size returns
+        bytes. Return False if the budget is exhausted."""
         if not (self._users and self.connection.take(size)):
             return False
         self._held += size
         return True
 
     def retain(self) -> None:
-        """Work begins that goes on if the client leaves. The exchange counts against the budget
-        until `release`, so a client that resets its requests gains nothing."""
+        """Keep the exchange counted against the budget until `release`.
+
+        Call this for work that continues if the client disconnects, so that a client cannot exceed
+        the budget by resetting its requests."""
         self._users += 1
 
     def release(self) -> None:
@@ -114,7 +121,7 @@ class Exchange(ABC):
     def respond(
         self, status: int, headers: Headers, body: bytes | Pieces, trailers: Headers = ()
     ) -> bool:
-        """Returns False, and sends nothing, if the budget has no room for `body`."""
+        """Send a whole response. Return False, and send nothing, if `body` exceeds the budget."""
         if not self.is_gone:
             if not isinstance(body, list):
                 body = [body] if body else []
@@ -125,7 +132,7 @@ class Exchange(ABC):
         return True
 
     def respond_briefly(self, headers: Headers, body: bytes, trailers: Headers) -> None:
-        """A success with a body of 1 to BRIEF_BYTES, for which there is always room."""
+        """Send a 200 response with a body of 1 to BRIEF_BYTES, which always fits the budget."""
         self.respond(200, headers, body, trailers)
 
     def refuse(self, status: int, text: str) -> None:
@@ -137,7 +144,7 @@ class Exchange(ABC):
             self._begin(status, headers)
 
     def send(self, *pieces: bytes | memoryview) -> bool:
-        """Returns False like `respond`. The sender waits for room before it sends more."""
+        """Send part of the body, or return False like `respond`. Wait for room between sends."""
         if not self.is_gone:
             if not self.reserve(sum(map(len, pieces))):
                 return False
@@ -145,7 +152,7 @@ class Exchange(ABC):
         return True
 
     def end(self, trailers: Headers = ()) -> None:
-        """Only HTTP/2 sends trailers."""
+        """End a response that has begun. Only HTTP/2 sends the trailers."""
         if not self.is_gone:
             self.is_gone = True
             self._end(trailers)
@@ -169,8 +176,10 @@ class Exchange(ABC):
             self.connection.cramped.setdefault(self, []).append(resume)
 
     def reserve(self, size: int) -> bool:
-        """Count bytes as unsent. Who does that for a response that is still being made, calls
-        `unreserve` before `respond`."""
+        """Count bytes as unsent. Return False if they do not fit, or if the exchange is gone.
+
+        A caller that reserves bytes while building a response calls `unreserve` before `respond`.
+        """
         if self.is_gone or not self.connection.queue(size):
             return False
         self.unsent += size
@@ -213,7 +222,7 @@ class Exchange(ABC):
         self.connection.queue(-size)
 
     def tell(self, handler: Callable[[Exchange], object]) -> None:
-        """Pass on what has arrived."""
+        """Call `handler` the first time, and `on_input` for any later input."""
         if self.is_gone:
             return
         if not self._is_handled:

@@ -1,4 +1,4 @@
-"""HTTP/1.1, by h11: `Http1` is the `Session` of a connection, with one exchange at a time.
+"""HTTP/1.1, using h11: `Http1` is a connection's `Session`, with one exchange at a time.
 
 The response may begin before the request is complete, and each `send` is one chunk.
 """
@@ -16,7 +16,7 @@ from raftd.http.output import Output, Pieces
 
 
 class _Chunk:
-    """h11 passes it through, and asks only for its length."""
+    """Body data that h11 passes through without copying. h11 asks only for its length."""
 
     def __init__(self, pieces: Pieces) -> None:
         self.pieces = pieces
@@ -60,7 +60,7 @@ class Http1:
         self._exchange: _Exchange | None = None
         self._output = Output()
         self._waiting_since: float | None = None
-        """For headers, or for the rest of a request that has its response."""
+        """When the wait began for headers, or for the rest of a request that has its response."""
         self._is_stopping = False
         self._is_broken = False
         self._input_has_ended = False
@@ -75,7 +75,7 @@ class Http1:
 
     @property
     def wants_input(self) -> bool:
-        """It reads on during a response, to notice when the client leaves."""
+        """Whether to read more. Reading continues during a response, to detect a disconnect."""
         if self._input_has_ended or (self._exchange is not None and self._exchange.is_backed_up):
             return False
         if self._exchange is not None and self._exchange.is_complete:
@@ -87,8 +87,11 @@ class Http1:
         self._parse()
 
     def end_input(self) -> None:
-        """Simple health checks close their direction after the request. Other requests may wait for
-        ever, so there this means that the client has left, unless the response is complete."""
+        """Close the connection, unless the client is still owed a response.
+
+        Simple health checks half-close the socket after a GET or HEAD. Other requests can wait
+        indefinitely, so for them the end of input is a disconnect, unless the response is complete.
+        """
         self._input_has_ended = True
         exchange = self._exchange
         is_owed = (
@@ -201,6 +204,6 @@ class Http1:
 
 
 def _response(status: int, headers: Headers) -> h11.Response:
-    """Some simple clients know the names of headers only with capitals."""
+    """Build a response with capitalized header names, which some simple clients require."""
     usual = [(name.title(), value) for name, value in headers]
     return h11.Response(status_code=status, headers=usual, reason=HTTPStatus(status).phrase)

@@ -1,10 +1,11 @@
-"""HTTP/2, by libnghttp2: `Http2` is the `Session` of a connection, with an exchange per stream.
+"""HTTP/2, using libnghttp2: `Http2` is a connection's `Session`, with one exchange per stream.
 
-The library checks frames, does HPACK and flow control, and ends floods of control frames. Its
-callbacks only take notes: handlers run after it has returned.
+The library validates frames, implements HPACK and flow control, and stops floods of control frames.
+Its callbacks only record what happened: handlers run after the library has returned.
 
-Each stream may send 64 KiB. Only a few at a time get a window for more, so many large requests on
-one connection wait in the client's memory. So do the messages of a stream whose handler is behind.
+Each stream may send 64 KiB. Only a few streams at a time get a larger window, so many large
+requests on one connection wait in the client's memory. So do the messages of a stream whose handler
+is behind.
 """
 
 from __future__ import annotations
@@ -35,12 +36,14 @@ class Http2:
         self.owed: dict[Stream, None] = {}
         """Streams whose windows may have to be opened."""
         self.headers: dict[bytes, bytes] = {}
-        """Those that are arriving. Blocks of headers are never interleaved."""
+        """The header block that is being received. Header blocks are never interleaved."""
         self.header_bytes = 0
         self.newest_id = 0
         self.uncredited = 0
+        """Received bytes that have not been credited back to the connection's window."""
         self.wants_input = True
         self._large: set[Stream] = set()
+        """The streams that may currently send a large request: at most LARGE_STREAMS."""
         self._answered_early: list[int] = []
         self._frame: Any = nghttp2.BYTES()
         self.pointer = c_void_p()
@@ -87,8 +90,8 @@ class Http2:
         return stream
 
     def answered(self, stream: Stream) -> None:
-        """The library has the whole response. When that is sent, the client is told to stop
-        sending: RFC 9113, 8.1."""
+        """Record that the library has the whole response. If the request is incomplete, the client
+        is told to stop sending once the response is sent (RFC 9113, 8.1)."""
         if not stream.is_complete:
             self._answered_early.append(stream.id)
 
@@ -134,7 +137,7 @@ class Http2:
             stream.close()
 
     def check(self, now: float) -> None:
-        """A stream that is not read does no harm as long as there is room for the others."""
+        """Enforce the time limits. An unread stream is tolerated while the others have room."""
         patience = math.inf if self.connection.has_room else self.connection.patience
         for stream in self.streams.values():
             stream.check(now)
@@ -143,7 +146,7 @@ class Http2:
             if stream.stalled_since is None:
                 stream.stalled_since = now
             elif now - stream.stalled_since > patience:
-                # Clients of gRPC reconnect and resume after this, but not after a reset.
+                # gRPC clients reconnect and resume after this, but not after a stream reset.
                 self.connection.close()
                 return
 

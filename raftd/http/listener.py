@@ -3,8 +3,8 @@
     listener = Listener(scheduler, lambda exchange: exchange.respond(200, TEXT, b"ok"), Limits())
     await nursery.start(listener.serve, [Url("127.0.0.1", 9723)])
 
-At the limit of connections, a new one replaces one that has not yet finished its handshake and
-sent something, so strangers cannot push out clients. After that, raftd.api.budget decides.
+At the connection limit, a new connection replaces one that has not yet completed its handshake and
+sent data, so unidentified peers cannot displace clients. Beyond that, raftd.api.budget decides.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _OPTIONS = (
 
 
 class Listener:
-    """`http2` is raftd.http.http2.Http2, for who needs it: it loads a library."""
+    """An HTTP server. To enable HTTP/2, which loads libnghttp2, pass raftd.http.http2.Http2."""
 
     def __init__(
         self,
@@ -63,10 +63,11 @@ class Listener:
         self._http2 = http2
         self._tls: Callable[[], ClientTls] | None = None
         self._strangers: dict[Connection, None] = {}
+        """Connections that have not yet completed the handshake and sent data, oldest first."""
         self._silent_until: dict[str, float] = {}
 
     def use(self, tls: Callable[[], ClientTls]) -> None:
-        """`tls` returns what holds now for new connections to https:// addresses."""
+        """Set the function that returns the current TLS configuration for new connections."""
         self._tls = tls
 
     @property
@@ -84,7 +85,7 @@ class Listener:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serve until cancelled; requests under way then get a moment. Raises CannotListen."""
+        """Serve until canceled, then give open requests a grace period. Raises CannotListen."""
         try:
             async with trio.open_nursery() as nursery:
                 for address in addresses:
@@ -141,7 +142,9 @@ class Listener:
         connection.resume()
 
     def establish(self, connection: Connection, *, http2: bool) -> Session:
-        """The client is known now, and has sent its first bytes. Raises ConnectionRefusedError."""
+        """Admit an identified client that has sent its first bytes, and return its session.
+
+        Raises ConnectionRefusedError at the connection limit, unless another can be replaced."""
         self.forget(connection)
         connection.owner = Owner(connection.client.name, connection.owner.pid)
         if self.budget.is_full:
@@ -162,13 +165,13 @@ class Listener:
         self.budget.discard(connection)
 
     def refused(self, client: Client, error: OSError) -> None:
-        """A handshake has failed. One that was only abandoned is probably a check of the port."""
+        """Log a failed handshake, unless it was merely abandoned, as by a port probe."""
         if isinstance(error, ssl.SSLError) and error.errno == ssl.SSL_ERROR_SSL:
             reason = self.tls.reason_for(error)
             self._warn("the TLS handshake with the client at %s failed: %s", client.host, reason)
 
     def _warn(self, sentence: str, *arguments: object) -> None:
-        """Each kind is a warning once a minute: clients that try again must not fill the log."""
+        """Log each kind of message as a warning at most once a minute, and otherwise as debug."""
         now = self.scheduler.now
         if now >= self._silent_until.get(sentence, -math.inf):
             self._silent_until[sentence] = now + _WARNING_INTERVAL

@@ -38,7 +38,8 @@ ERR_DEFERRED, ERR_TEMPORAL_CALLBACK_FAILURE = -508, -521
 NO_ERROR, INTERNAL_ERROR, REFUSED_STREAM, ENHANCE_YOUR_CALM = 0, 2, 7, 11
 SETTINGS_MAX_CONCURRENT_STREAMS, SETTINGS_MAX_HEADER_LIST_SIZE = 3, 6
 RESETS_AT_ONCE, RESETS_A_SECOND = 10_000, 1000
-"""The defaults are for browsers. A client of gRPC resets each call that it cancels."""
+"""The rate limit for stream resets. The defaults suit browsers, but a gRPC client resets every call
+that it cancels."""
 
 try:
     _library = ctypes.PyDLL(LIBRARY)
@@ -61,14 +62,14 @@ class _Field(Structure):
 
 
 def _function(name: str, *arguments: Any, result: Any = c_int) -> Any:
-    """Its first argument, a pointer, is not in `arguments`."""
+    """Bind a library function. Its first argument, a pointer, is omitted from `arguments`."""
     function = getattr(_library, f"nghttp2_{name}")
     function.argtypes, function.restype = (c_void_p, *arguments), result
     return function
 
 
 def _unchecked(name: str, result: Any = c_int) -> Any:
-    """For calls that each request makes. Arguments must be C ints or objects of ctypes."""
+    """Bind a hot-path function without argument checks. Pass only C ints or ctypes objects."""
     function = _function(name, result=result)
     function.argtypes = None
     return function
@@ -105,7 +106,7 @@ _CALLBACKS = {
 }
 READ = _callback(c_int, c_void_p, c_size_t, POINTER(c_uint32), c_void_p, result=c_ssize_t)
 _kept: list[object] = []
-"""What the library has pointers to."""
+"""Keeps alive the Python objects that the library has pointers to."""
 
 
 class DataProvider(Structure):
@@ -133,7 +134,7 @@ def options() -> c_void_p:
 
 @lru_cache(maxsize=64)
 def fields(headers: Headers, status: int = 0) -> tuple[object, c_size_t]:
-    """An array of nghttp2_nv, and its length."""
+    """Return the headers as an array of nghttp2_nv, and its length."""
     if status:
         headers = ((b":status", b"%d" % status), *headers)
     each = [_Field(name, value, len(name), len(value), 0) for name, value in headers]

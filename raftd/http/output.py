@@ -1,4 +1,4 @@
-"""`Output`: bytes that wait to be sent. Large pieces are not copied, and are freed as they go."""
+"""`Output`: a send buffer. Large pieces are queued without copying, and freed as they are sent."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import deque
 from raftd.scheduler import heap
 
 Pieces = list[bytes | memoryview]
-"""Bytes that follow each other, and are too many to be joined."""
+"""Consecutive chunks of bytes, kept separate because joining them would copy too much."""
 _SMALL_BYTES = 16 << 10
 _LARGE_BYTES = 4 << 20
 

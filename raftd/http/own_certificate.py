@@ -1,7 +1,7 @@
-"""`OwnCertificate`: a server certificate that the node makes and renews itself, without a quorum.
+"""`OwnCertificate`: a server certificate that the node issues and renews itself, without a quorum.
 
-Its authority signs nothing else and never expires. That is in the data directory, as the document
-`port-authority` (raftd.storage.document). The server's key is new at each start.
+Its CA signs nothing else and never expires. The CA is stored in the data directory, as the document
+`port-authority` (raftd.storage.document). The server's key is regenerated at each start.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class _Authority(msgspec.Struct, frozen=True):
 
 
 class OwnCertificate:
-    """All calls block, and raise FAILURES. Texts are in PEM form.
+    """The port's CA and server certificate, in PEM. All methods block, and can raise FAILURES.
 
-    `member` is the node's id. It changes with a restore or recovery, and so does the authority."""
+    `member` is the node's ID. A restore or recovery changes it, which also replaces the CA."""
 
     def __init__(self, directory: Path, member: int) -> None:
         self._path = directory / FILE
@@ -68,7 +68,8 @@ class OwnCertificate:
         return found
 
     def renew(self, hosts: set[str], now: float) -> bool:
-        """Make a new certificate if the last is old, lacks a host, or the clock was set back."""
+        """Issue a new certificate if the current one is old or lacks a host, or if the clock was
+        set back. Return whether one was issued."""
         age = now - self._made
         if hosts <= self._hosts and -authority.BACKDATED_S / 2 < age < RENEWED_DAYS * 86_400:
             return False
@@ -97,8 +98,9 @@ def _pair(place: Path, name: str) -> tuple[str, str]:
 
 
 def hosts_for(urls: Iterable[Address], peer: str) -> set[str]:
-    """The names and IP addresses under which clients may reach these URLs. `peer` is the node's
-    address for the other members."""
+    """Return the names and IP addresses under which clients may reach these URLs.
+
+    `peer` is the address at which the other members reach this node."""
     known = [*urls]
     for text in (peer, f"tcp://{socket.gethostname()}:1"):
         with suppress(AddressError):
@@ -110,7 +112,7 @@ def hosts_for(urls: Iterable[Address], peer: str) -> set[str]:
 
 
 def _local_addresses() -> Iterator[str]:
-    """The service's sandbox allows no netlink socket."""
+    """Yield the host's IP addresses from /proc, because the service's sandbox forbids netlink."""
     with suppress(OSError), Path("/proc/self/net/fib_trie").open() as routes:
         text = routes.read(_MAX_ROUTES_BYTES)
         yield from re.findall(r"-- ([\d.]+)\n(?: +/.*\n)*? +/32 host LOCAL", text)

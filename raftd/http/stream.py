@@ -1,4 +1,4 @@
-"""`Stream`: an exchange of HTTP/2. It hands its response to libnghttp2, which pulls the body."""
+"""`Stream`: an HTTP/2 exchange. It hands its response to libnghttp2, which pulls the body."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from raftd.http.http2 import Http2
 
 _NO_OUTPUT = Output()
-"""Of all streams that have not begun a response. It stays empty."""
+"""The placeholder shared by all streams that have not begun a response. It stays empty."""
 
 
 class Stream(Exchange):
@@ -23,13 +23,14 @@ class Stream(Exchange):
     id: int
     output = _NO_OUTPUT
     brief = b""
-    """What is left to send of a brief response, which needs no `output`."""
+    """The unsent rest of a brief response, which does not use `output`."""
     trailers: Headers = ()
     is_deferred = False
-    """The library has found `output` empty, and must be told of more."""
+    """The library found `output` empty, and must be resumed when there is more."""
     uncredited = 0
-    """Bytes that have arrived and were not given back to the stream's window."""
+    """Received bytes that have not been credited back to the stream's window."""
     stalled_since: float | None = None
+    """When `Http2.check` first saw the response pending. Reset whenever data is sent."""
 
     def consume(self, size: int) -> None:
         super().consume(size)
@@ -87,7 +88,7 @@ class Stream(Exchange):
 def _read(
     _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
 ) -> int:
-    """The library's callback. It must not raise."""
+    """Copy response data into the library's buffer. As a C callback, this must not raise."""
     stream = session.streams[stream_id]
     if data := stream.brief:
         data, stream.brief = data[:most], data[most:]

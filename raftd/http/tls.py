@@ -1,4 +1,4 @@
-"""`name_in`: what a client is called, by its certificate."""
+"""`name_in`: derives a client's name from its certificate."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftd.config import x509
 
 
 def name_in(certificate: Mapping[str, Any]) -> str:
-    """The common name, or else the first alternative name. `certificate` is from getpeercert().
+    """Return the common name, or else the first alternative name, of a getpeercert() result.
 
     Raises ValueError for several common names: programs disagree on which one counts."""
     if len(set(x509.common_names(certificate))) > 1:

@@ -1,4 +1,4 @@
-"""The metrics port: `Port` answers GET /metrics, /livez and /readyz."""
+"""The metrics port: `Port` serves GET /metrics, /livez and /readyz."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ log = logging.getLogger("raftd.http")
 
 LIMITS = Limits(connections=64, message_bytes=4096, memory_bytes=32 << 20)
 PAUSE = 0.1
-"""Seconds between two answers that ask other members, however many clients there are."""
+"""The minimum seconds between two builds of a page, which can query other members. This bounds the
+load regardless of the number of clients."""
 _SCRAPER = Caller(os.geteuid())
-"""Its reads take turns with those of clients, unlike the daemon's own."""
+"""The caller for scrapes. Unlike the daemon's own reads, its reads queue with those of clients."""
 
 Response = tuple[int, Headers, bytes]
 _OK: Response = 200, TEXT, b"ok\n"
@@ -75,7 +76,7 @@ class Port:
 
 
 class _SharedPage:
-    """Requests that wait together get one response, which is begun after they have arrived."""
+    """Coalesces waiting requests into one response, which is built after they have all arrived."""
 
     def __init__(self, scheduler: Scheduler, make: Callable[[], Awaitable[Response]]) -> None:
         self._scheduler = scheduler
@@ -95,7 +96,7 @@ class _SharedPage:
             exchanges, self._waiting = self._waiting, set()
             try:
                 response = await self._make()
-            except Exception:  # monitoring must not end the node
+            except Exception:  # monitoring must not crash the node
                 log.exception("a request to the metrics port failed unexpectedly")
                 response = 500, TEXT, b"unexpected failure; see the node's log\n"
             for exchange in list(exchanges):
