@@ -127,7 +127,7 @@ class Admission:
             return Caller.remote(client_list.PLAINTEXT + client.host, hash(client.host))
         entry = self._list.entry(client)
         if entry is _UNLISTED and self._list.is_current and not self.has_password(client.name):
-            sentence = 'the client "%s" at %s has no rights; list it with `raftctl clients add`'
+            sentence = 'client "%s" at %s has no rights; run `raftctl clients add` to grant some'
             log.warning(sentence, client.name, client.host)
         rights = entry.rights(is_current=self._list.is_current)
         revision = self._list.revisions.get(client.name, 0)
@@ -171,7 +171,7 @@ class Admission:
     def _warning(self) -> str | None:
         others = self._list.lifetimes
         if self._own is not None:
-            remedy = "the log says why the node cannot renew it"
+            remedy = "check the node's log to see why it cannot renew the certificate"
             others = [*others, *lifetimes.of_chain("the etcd port", self._own.pair[0], remedy)]
         return lifetimes.summary(
             port_tls.warnings(self._settings, self._files, others, time.time())

@@ -63,7 +63,7 @@ async def _check(
         raise Failure(Status(Grpc.UNAVAILABLE, f"raftd: {error}")) from None
     if not is_right:
         # An unknown name may be a password that was typed into the wrong field.
-        who = f'"{name}"' if hashed else "a name that has none"
+        who = f'"{name}"' if hashed else "an unknown or passwordless user"
         port.attempts.log(f"wrong password for {who}, from {host}")
         raise Failure(status.WRONG_PASSWORD)
 

@@ -131,7 +131,7 @@ class Call(ABC):
     def begin(self) -> None:
         if (timeout := self.exchange.headers.get(b"grpc-timeout")) is not None:
             if (match := _TIMEOUT.fullmatch(timeout)) is None:
-                self.fail(invalid("grpc-timeout must be digits and one of H M S m u n"))
+                self.fail(invalid("grpc-timeout must be digits followed by H, M, S, m, u or n"))
                 return
             seconds = int(match[1]) * _SECONDS[match[2]]
             self.deadline = self.port.scheduler.now + seconds
@@ -236,7 +236,7 @@ class Call(ABC):
     def no_memory_for(self, size: int) -> Status:
         if size <= self.exchange.connection.limits.memory_bytes // 2:
             return OUT_OF_MEMORY
-        text = f"raftd: the response has {size} bytes, which is too many; set a limit"
+        text = f"raftd: the response is too large ({size} bytes); set a limit in the request"
         return Status(Grpc.RESOURCE_EXHAUSTED, text)
 
     def fail(self, error: Exception) -> None:
@@ -294,7 +294,7 @@ class Call(ABC):
             return found[0]
         if exchange.body:
             if exchange.is_complete:
-                raise invalid("the request ends within a message")
+                raise invalid("the request stream ends in the middle of a message")
             exchange.expect_more()
         return None
 

@@ -93,7 +93,7 @@ def alarm(call: Call, request: Message) -> None:
     """Report no alarms: raftd has no quota, so there is nothing to list or disarm."""
     if request.action == pb.AlarmAction.ACTIVATE:
         raise Failure(
-            Status(Grpc.UNIMPLEMENTED, "raftd: there are no alarms: see `raftctl status`")
+            Status(Grpc.UNIMPLEMENTED, "raftd: alarms are not supported; use `raftctl status`")
         )
     call.reply(pb.HeaderResponse(header=call.port.header()))
 

@@ -71,7 +71,9 @@ class GrpcCall(Call):
             return self.method.request.FromString(bytes(body[_PREFIX.size : end])), end
         except DecodeError:
             name = self.method.name
-            raise invalid(f"this is no request for {name}, or it is nested too deeply") from None
+            raise invalid(
+                f"the message is not a valid {name} request, or is nested too deeply"
+            ) from None
 
     def reply(self, response: Message) -> None:
         encoded = response.SerializeToString()

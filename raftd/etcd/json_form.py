@@ -40,9 +40,9 @@ def first_value(data: bytes | bytearray) -> tuple[object, int]:
     except RecursionError:
         raise invalid("the request is nested too deeply") from None
     except json.JSONDecodeError as error:
-        raise invalid(f"the request is not JSON: {error}") from None
+        raise invalid(f"the request is not valid JSON: {error}") from None
     except (ValueError, ArithmeticError):
-        raise invalid("the request has a number that is far too large") from None
+        raise invalid("the request contains a number that is too large") from None
 
 
 def from_json(kind: Any, value: object) -> Message:
@@ -64,7 +64,7 @@ def _fill(message: Message, value: object, where: str) -> None:
         if given is None or (field := fields.get(name)) is None:
             continue
         if field.containing_oneof and (other := message.WhichOneof(ONEOF)):
-            raise invalid(f"{where} has both {other} and {name}; give one of them")
+            raise invalid(f"{where} has both {other} and {name}; specify only one of them")
         try:
             _set(message, field, given, f"{where}.{name}")
         except (ValueError, TypeError, ArithmeticError):
@@ -123,7 +123,7 @@ def _expected(field: Any) -> str:
         field.TYPE_STRING: "a string in UTF-8",
         field.TYPE_BOOL: "true or false",
     }
-    return kinds.get(field.type, "an integer of 64 bits")
+    return kinds.get(field.type, "a 64-bit integer")
 
 
 def to_json(message: Message) -> dict[str, object]:

@@ -31,7 +31,7 @@ async def grant(call: Call, request: Message) -> Message:
     if request.TTL > MAX_TTL:
         raise Failure(status.TTL_TOO_LARGE)
     if request.ID < 0:
-        raise invalid("the ID of a lease must be positive, or 0 to get one")
+        raise invalid("the lease ID must be positive, or 0 to have one assigned")
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
     ttl = max(request.TTL, MIN_TTL, math.ceil(leases.least_ttl_ms / 1000))
     held = await call.api.remote_leases.grant(

@@ -34,7 +34,7 @@ def _missing(name: str, path: str, instead: str) -> Method:
     return _failing(name, path, Status(Grpc.UNIMPLEMENTED, text))
 
 
-_COMPARED = "the nodes compare their states themselves; see `raftctl status`"
+_COMPARED = "nodes compare their state automatically; run `raftctl status` to see the result"
 METHODS = (
     Method("KV/Range", "kv/range", pb.RangeRequest, kv.get_range, Kind.QUICK),
     Method("KV/Put", "kv/put", pb.PutRequest, kv.put, Kind.QUICK, writes=True),
@@ -108,8 +108,8 @@ _USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and ri
 _NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))
 _NOT_POST = _failing("Other", "", Status(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
 _UNKNOWN = msgspec.structs.replace(
-    _missing("this method", "", "the port has a part of etcd's v3 API"),
-    kind=Kind.STREAM,  # it may be one, whose client waits for an answer before it ends
+    _missing("this method", "", "raftd supports only a subset of etcd's v3 API"),
+    kind=Kind.STREAM,  # it may be a stream, whose client waits for a response before it closes
 )
 HEALTH = (
     Method("Health/Check", "", pb.HealthRequest, health.grpc_check, needs_store=False),

@@ -35,16 +35,20 @@ def _values(call: Call) -> Iterator[str]:
     size = report.disk_used_bytes
     changes = "server_leader_changes_seen_total"
     for series, value, meaning in (
-        ("server_has_leader", has_leader, "Whether this node hears a leader."),
-        ("server_is_leader", report.role == "leader", "Whether this node leads."),
+        ("server_has_leader", has_leader, "Whether this node is in contact with a leader."),
+        ("server_is_leader", report.role == "leader", "Whether this node is the leader."),
         ("server_is_learner", report.role == "learner", "Whether this node is a learner."),
-        (changes, endpoints.leader_changes, "New leaders that this node has seen."),
-        ("server_proposals_committed_total", report.commit_index, "The last committed entry."),
-        ("server_proposals_applied_total", report.applied_index, "The last applied entry."),
+        (changes, endpoints.leader_changes, "Number of leader changes seen by this node."),
+        ("server_proposals_committed_total", report.commit_index, "Last committed log index."),
+        ("server_proposals_applied_total", report.applied_index, "Last applied log index."),
         (f'server_id{{server_id="{endpoints.id:x}"}}', 1, "The member's ID."),
-        (f'server_version{{server_version="{call.port.version}"}}', 1, "What /version says."),
-        ("mvcc_db_total_size_in_bytes", size, "The node's disk use, as in Status."),
-        ("mvcc_db_total_size_in_use_in_bytes", size, "The same: Defragment frees nothing."),
+        (f'server_version{{server_version="{call.port.version}"}}', 1, "Reported etcd version."),
+        ("mvcc_db_total_size_in_bytes", size, "Disk space used by this node, as in Status."),
+        (
+            "mvcc_db_total_size_in_use_in_bytes",
+            size,
+            "Equals the total size; Defragment is a no-op.",
+        ),
     ):
         name = f"etcd_{series.partition('{')[0]}"
         yield from _head(name, "counter" if series == changes else "gauge", meaning)

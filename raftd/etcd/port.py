@@ -91,15 +91,15 @@ class Port:
 
     def _handle(self, exchange: Exchange) -> None:
         headers, caller = exchange.headers, self.admission.caller_of(exchange.connection.client)
-        if b"origin" in headers:  # any page could write to a port on loopback
-            exchange.refuse(403, "raftd takes no requests from web pages")
+        if b"origin" in headers:  # otherwise any web page could write to a port on loopback
+            exchange.refuse(403, "raftd does not accept requests from web pages")
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
             method = methods.for_http(exchange.method, exchange.path)
             self._begin(JsonCall(self, exchange, method, caller))
         elif b":path" in headers and exchange.method == b"POST":
             self._begin(GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller))
         else:
-            exchange.refuse(400, "gRPC needs HTTP/2 and POST")
+            exchange.refuse(400, "gRPC requires HTTP/2 and POST")
 
     def _begin(self, call: Call) -> None:
         if self._send_away_if_stuck(call):

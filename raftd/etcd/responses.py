@@ -130,7 +130,9 @@ async def _reply_large(
         if not has_written:
             raise
         # Any other code would tell the client that nothing has changed.
-        text = f"raftd: the request was done as revision {result.revision}, but its response failed"
+        text = (
+            f"raftd: the write was committed at revision {result.revision}, but its response failed"
+        )
         reason = error.status.text.removeprefix("raftd: ")
         raise Failure(Status(Grpc.UNAVAILABLE, f"{text}: {reason}")) from None
 

@@ -15,7 +15,9 @@ from raftd.etcd.status import Failure, Grpc, Status
 PATIENCE = 60.0
 """Seconds after which a client that reads nothing is aborted, because it blocks other snapshots."""
 _PIECE_BYTES = 128 << 10
-_NOT_READ = Status(Grpc.UNAVAILABLE, f"raftd: the snapshot was not read for {PATIENCE:g} s")
+_NOT_READ = Status(
+    Grpc.UNAVAILABLE, f"raftd: snapshot aborted: the client read nothing for {PATIENCE:g} s"
+)
 
 
 async def snapshot(call: Call, _: Message) -> None:
@@ -26,7 +28,7 @@ async def snapshot(call: Call, _: Message) -> None:
     except OSError as error:
         is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
         code = Grpc.RESOURCE_EXHAUSTED if is_full else Grpc.UNAVAILABLE
-        text = f"raftd: no snapshot was made: {error.strerror}; ask another node"
+        text = f"raftd: cannot create the snapshot: {error.strerror}; try another node"
         raise Failure(Status(code, text)) from None
 
 

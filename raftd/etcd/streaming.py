@@ -38,8 +38,8 @@ _OVERLOADED = Status(
 )
 _TRIMMED = Status(
     Grpc.UNAVAILABLE,
-    "raftd: keys of this response have changed, and their old versions left the history before"
-    " they were sent; try again, or raise history_bytes",
+    "raftd: keys in this response have changed, and their old versions were trimmed from the"
+    " history before they were sent; try again, or increase history_bytes",
 )
 
 
@@ -143,7 +143,7 @@ def _check_size(call: Call, size: int) -> None:
     """Raise Failure if `size` exceeds the protocol's limit for a response."""
     most = call.MAX_RESPONSE_BYTES
     if most is not None and size > most:
-        text = f"raftd: the response would have more than {most} bytes"
+        text = f"raftd: the response would exceed {most} bytes"
         raise Failure(Status(Grpc.RESOURCE_EXHAUSTED, f"{text}: set a limit, and read in pages"))
 
 

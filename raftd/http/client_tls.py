@@ -33,7 +33,9 @@ class ClientTls(Tls):
 
     @property
     def unknown(self) -> str:
-        return "its certificate is not listed in `raftctl clients`, nor from the CA in ca_file"
+        return (
+            "its certificate is neither listed in `raftctl clients` nor issued by the CA in ca_file"
+        )
 
     def reason_for(self, error: ssl.SSLError) -> str:
         """Return the reason for a failed handshake."""

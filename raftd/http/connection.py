@@ -288,7 +288,7 @@ class Connection:
 
     def _fail(self, error: Exception) -> None:
         if not isinstance(error, OSError):
-            log.error("the connection of %s ended unexpectedly", self.client.host, exc_info=error)
+            log.error("connection from %s failed unexpectedly", self.client.host, exc_info=error)
         self.close()
 
     def close(self) -> None:

@@ -29,8 +29,8 @@ BRIEF_BYTES = 2 << 10
 ROOM_BYTES = 256 << 10
 """A response with this many unsent bytes has no room for more."""
 BACKLOG_BYTES = 32 << 10
-"""The client of a stream has to wait while so many of its bytes are not consumed."""
-NO_MEMORY = "the memory for the clients of this port is used up; try again later"
+"""The client of a stream must wait while this many of its bytes are unconsumed."""
+NO_MEMORY = "the memory limit for clients of this port is reached; try again later"
 
 
 class Exchange(ABC):
@@ -210,7 +210,7 @@ class Exchange(ABC):
             return
         limit = self.connection.limits.message_bytes
         if len(self.body) + len(data) > limit:
-            self._give_up(413, f"the request has more than {limit} bytes")
+            self._give_up(413, f"the request exceeds {limit} bytes")
         elif self.hold(len(data)):
             self.body += data
             self.connection.news[self] = None
@@ -234,7 +234,7 @@ class Exchange(ABC):
     def check(self, now: float) -> None:
         limit = self.connection.limits.message_timeout
         if self.waiting_since is not None and now - self.waiting_since > limit:
-            self._give_up(408, f"the request was not complete after {limit:g} s")
+            self._give_up(408, f"timed out after {limit:g} s waiting for the rest of the request")
 
     def _give_up(self, status: int, text: str) -> None:
         self.problem = status, text

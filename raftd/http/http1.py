@@ -117,7 +117,7 @@ class Http1:
                     if self._exchange.is_gone:
                         self._connection.flush_soon()
         except h11.RemoteProtocolError as error:
-            self._break_off(error.error_status_hint, f"this is not HTTP/1.1: {error!s:.100}")
+            self._break_off(error.error_status_hint, f"invalid HTTP/1.1 request: {error!s:.100}")
         if self._exchange is None and self._h11.trailing_data[0]:
             self._wait()
 
@@ -129,10 +129,10 @@ class Http1:
             len(name) + len(text) + 4 for name, text in request.headers
         )
         if size > MAX_HEADER_BYTES:
-            self._break_off(431, f"the headers have more than {MAX_HEADER_BYTES} bytes")
+            self._break_off(431, f"the request headers exceed {MAX_HEADER_BYTES} bytes")
             return
         if request.method == b"CONNECT":
-            self._break_off(501, "this is no proxy")
+            self._break_off(501, "CONNECT is not supported: this server is not a proxy")
             return
         held = EXCHANGE_BYTES + size + 128 * len(headers)
         if not self._connection.take(held):
@@ -178,7 +178,7 @@ class Http1:
     def check(self, now: float) -> None:
         limit = self._connection.limits.message_timeout
         if self._waiting_since is not None and now - self._waiting_since > limit:
-            self._break_off(408, f"the request was not complete after {limit:g} s")
+            self._break_off(408, f"timed out after {limit:g} s waiting for the rest of the request")
         elif self._exchange is not None:
             self._exchange.check(now)
 

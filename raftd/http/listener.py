@@ -122,8 +122,8 @@ class Listener:
                         self.add(accepted, Client(hosts[0], hosts[1], address.is_encrypted))
                 except (BlockingIOError, ConnectionError, ssl.SSLError):
                     pass
-                except OSError as error:  # usually too many open files, which passes
-                    self._warn("%s cannot take new connections now: %s", address, error.strerror)
+                except OSError as error:  # usually too many open files, which is temporary
+                    self._warn("cannot accept connections on %s: %s", address, error.strerror)
                     await trio.sleep(_RETRY_INTERVAL)
 
     def add(self, sock: socket.socket, client: Client) -> None:
@@ -157,7 +157,7 @@ class Listener:
 
     def _replace(self, connection: Connection) -> None:
         limit, host = self.budget.limits.connections, connection.client.host
-        self._warn("the limit of %d connections is reached: closed one from %s", limit, host)
+        self._warn("connection limit of %d reached: closing a connection from %s", limit, host)
         connection.close()
 
     def forget(self, connection: Connection) -> None:

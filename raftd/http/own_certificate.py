@@ -57,8 +57,8 @@ class OwnCertificate:
                 found = document.read(REAL_FILES, self._path, FILE, _Authority)
         except DirectoryDamaged as error:
             raise CredentialsError(
-                f"{self._path}: is damaged; delete it, start the node, and give the clients the"
-                " new output of `raftctl clients ca`"
+                f"{self._path}: is corrupt; delete it, start the node, and give the clients the"
+                " new CA certificates from `raftctl clients ca`"
             ) from error
         if found is None or found.member != member:
             with self._scratch() as place:

@@ -15,7 +15,7 @@ def name_in(certificate: Mapping[str, Any]) -> str:
     Raises ValueError for several common names: programs disagree on which one counts."""
     if len(set(x509.common_names(certificate))) > 1:
         raise ValueError(
-            "its certificate has several common names; list it with `raftctl clients add NAME FILE`"
+            "its certificate has several common names; add it with `raftctl clients add NAME FILE`"
         )
     others = [name for _, name in certificate.get("subjectAltName", ()) if isinstance(name, str)]
     name = next(iter(x509.common_names(certificate) or others), "")

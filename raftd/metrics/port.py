@@ -52,7 +52,7 @@ class Port:
     def _handle(self, exchange: Exchange) -> None:
         page = self._pages.get(exchange.path.partition(b"?")[0])
         if page is None:
-            exchange.refuse(404, "this port of raftd has /metrics, /livez and /readyz")
+            exchange.refuse(404, "not found; this raftd port serves /metrics, /livez and /readyz")
         elif exchange.method not in {b"GET", b"HEAD"}:
             exchange.respond(405, (*TEXT, (b"allow", b"GET, HEAD")), b"use GET\n")
         else:

@@ -103,11 +103,11 @@ async def test_bad_messages_get_clear_errors(autojump_clock, port):
         port.raw("Put", b"\0\xff\xff\xff\xff"): "request is too large",
         port.raw("Watch", b"\0\0\1\0\0", end=False): "request is too large",
         port.raw("Put", b"\0\0"): "no complete message",
-        port.raw("Watch", b"\0\0"): "ends within a message",
+        port.raw("Watch", b"\0\0"): "ends in the middle of a message",
         port.raw("Put", b"\1\0\0\0\0"): "compression is not supported",
         port.raw("Put", b"", headers=[("grpc-timeout", "soon")]): "grpc-timeout must be",
-        port.raw("Put", b"\0", end=False): "not complete after 30 s",
-        port.raw("Watch", b"\0", end=False): "not complete after 30 s",
+        port.raw("Put", b"\0", end=False): "timed out after 30 s",
+        port.raw("Watch", b"\0", end=False): "timed out after 30 s",
     }
     await port.wait(32)
     for rpc, text in expected.items():

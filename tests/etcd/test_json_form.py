@@ -91,12 +91,12 @@ def test_what_clients_write_in_their_own_ways():
     [
         (b'{"compare": [{"key": "a b!"}]}', r"request.compare\[0\].key must be a string in base64"),
         (b'{"compare": [{"target": "mod"}]}', "must be one of VERSION, CREATE"),
-        (b'{"compare": [{"version": 1e999999999}]}', "must be an integer"),
+        (b'{"compare": [{"version": 1e999999999}]}', "must be a 64-bit integer"),
         (b'{"compare": [{"version": 1, "value": ""}]}', "has both version and value"),
         (b'{"success":[{"request_txn":' * 50 + b"{}" + b"}]}" * 50, "nested too deeply"),
         (b"[" * 19_000, "nested too deeply"),
         (b"[" + b"{}," * 500_000, "more than 20000 JSON values"),
-        (b"9" * 100_000, "far too large"),
+        (b"9" * 100_000, "a number that is too large"),
     ],
     ids=lambda value: value[:20],
 )

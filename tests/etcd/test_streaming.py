@@ -128,7 +128,7 @@ async def test_the_limit_of_grpc_does_not_hide_a_write(autojump_clock, port, mon
     ):
         code, text = await port.call(method, **request)
         assert code == 14
-        assert "was done as revision" in text
+        assert "was committed at revision" in text
 
 
 async def test_the_budget_counts_a_listing(autojump_clock, port, monkeypatch):

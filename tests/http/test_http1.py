@@ -71,8 +71,8 @@ async def test_slow_and_silent_clients_are_closed_but_not_idle_ones(mock_clock, 
             await head.send(b"x")
             await body.send(b"x")
         assert await silent.ask() == b""
-        assert b"not complete after 30 s" in await head.ask()
-        assert b"not complete after 30 s" in await body.ask()
+        assert b"timed out after 30 s" in await head.ask()
+        assert b"timed out after 30 s" in await body.ask()
         assert b" 200 " in await idle.ask(post())
         assert len(server.budget.connections) == 1
 
