@@ -1,4 +1,4 @@
-"""One client's connection: starts the calls in their order, and answers them in the same order.
+"""One client's connection: starts its calls in order, and replies to them in the same order.
 
 raftd.api.poller decides when the connection is read. A client may send more calls before the
 first is answered. They run at the same time, and most of them need no task (raftd.varlink.tasks).
@@ -32,11 +32,11 @@ from raftd.varlink.replies import Replies, ReplySlot
 from raftd.varlink.tasks import Tasks
 
 _TURN = 64
-"""calls that are started before other connections get their turn"""
+"""The number of calls that are started before other connections get their turn."""
 
 
 class Connection:
-    """`sock` must be connected and non-blocking. `run` closes it at its end."""
+    """Serves one client. `sock` must be connected and non-blocking. `run` closes it on exit."""
 
     def __init__(
         self,
@@ -101,8 +101,8 @@ class Connection:
         self._poller.soon(self.proceed)
 
     def end(self, error: CallError) -> None:
-        """Tell the client why and close the connection at once. Calls under way get no answer, but
-        can still have an effect."""
+        """Send `error` to the client and close the connection immediately. Calls in flight get no
+        reply, but can still take effect."""
         self._refuse(error)
         self._replies.flush()
         self._scope.cancel()
@@ -121,11 +121,11 @@ class Connection:
         return self._tasks.has_streams or self._incoming.has_part
 
     def pause(self) -> None:
-        """There are too many calls to read more now. `take_turn` goes on."""
+        """Stop reading, because too many calls are waiting. `take_turn` resumes."""
         self._watch(wanted=False)
 
     def take_turn(self) -> int:
-        """Receive calls, unless some are left, and start some. Returns how many."""
+        """Read more calls unless some are pending, start a batch, and return its size."""
         count = 0
         try:
             try:
@@ -189,7 +189,7 @@ class Connection:
         return self._limits.in_flight - max(len(self._replies.slots), self._running)
 
     def _begin(self, data: bytes) -> None:
-        """Start a call, or answer it at once. Raises Malformed."""
+        """Start a call, or reply to it immediately. Raises Malformed."""
         incoming = self._incoming
         incoming.check_size(len(data))
         size = len(data) + 1
@@ -269,7 +269,7 @@ class Connection:
         self._incoming.drop()
 
     def _end_streams_without_client(self) -> None:
-        """A client that only stops sending may still read."""
+        """End the streams if the client has hung up. A client that half-closes may still read."""
         if self._tasks.has_streams and _has_hung_up(self._socket):
             self._tasks.end_streams()
 
@@ -285,7 +285,7 @@ class Connection:
         self._poller.soon(self.proceed)
 
     def _progress(self) -> None:
-        """Go on if there may be room for more calls and answers."""
+        """Schedule `proceed` if there may now be room for more calls and replies."""
         if self._pending or self._input_over or self._replies.waiting:
             self._poller.soon(self.proceed)
 
@@ -294,7 +294,8 @@ class Connection:
 
 
 def _has_hung_up(sock: socket.socket) -> bool:
-    """POLLHUP in poll(2) means both directions: after shutdown(2) a client may still read."""
+    """Return whether both directions are closed (POLLHUP). After only shutdown(2), a client may
+    still read."""
     poll = select.poll()
     poll.register(sock, 0)
     return bool(poll.poll(0))

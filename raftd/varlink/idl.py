@@ -53,7 +53,7 @@ class Interface(msgspec.Struct, frozen=True):
 
 
 def parse(text: str) -> Interface:
-    """Raises IdlError."""
+    """Parse an interface definition. Raises IdlError."""
     return _Parser(text).interface()
 
 
@@ -183,7 +183,7 @@ _Fields = dict[str, tuple[bool, Callable[[], Type]]]
 
 
 def _class(name: str, fields: _Fields) -> type[msgspec.Struct]:
-    """An optional field may be null or absent. An unknown field is an error."""
+    """Define a Struct. An optional field may be null or absent. An unknown field is an error."""
     return msgspec.defstruct(
         name,
         [

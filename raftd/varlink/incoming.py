@@ -15,16 +15,16 @@ from raftd.api.limits import Limits, Memory, OutOfMemory
 from raftd.varlink.message import Malformed
 
 _PIECE = 1 << 16
-"""bytes; one buffer that grows with its call would leave holes of all sizes in the heap"""
+"""The buffer size in bytes. A single growing buffer per call would fragment the heap."""
 _received = memoryview(bytearray(_PIECE))
 
 
 class Incoming:
     def __init__(self, sock: socket.socket, limits: Limits, memory: Memory) -> None:
         self.calls: deque[bytes] = deque()
-        """without their NUL bytes"""
+        """Complete calls that have not been started, without their NUL bytes."""
         self.held = 0
-        """bytes of `calls` and of the incomplete call, with their NUL bytes"""
+        """The bytes in `calls` and in the incomplete call, including their NUL bytes."""
         self._socket = sock
         self._limits = limits
         self._memory = memory
@@ -32,7 +32,7 @@ class Incoming:
         self._since = 0.0  # when its first byte arrived
 
     def receive(self) -> bool:
-        """Read the socket. Returns False at its end. Raises Malformed, OutOfMemory."""
+        """Read from the socket. Return False at end of file. Raises Malformed, OutOfMemory."""
         try:
             # All connections share this buffer, because a new one for each call costs more.
             size = self._socket.recv_into(_received)
@@ -76,7 +76,7 @@ class Incoming:
             pieces.append(bytearray(data))
 
     def check_size(self, size: int) -> None:
-        """Raises Malformed if `size` is too much for one call."""
+        """Raise Malformed if `size` exceeds the limit for one call."""
         if size > self._limits.message_bytes:
             raise Malformed(f"a call has more than {self._limits.message_bytes} bytes")
 

@@ -35,7 +35,7 @@ _decoder = msgspec.json.Decoder(Message)
 
 
 def decode(data: bytes | bytearray) -> Message:
-    """Raises Malformed."""
+    """Parse a call. Raises Malformed."""
     try:
         return _decoder.decode(data)
     except MALFORMED as error:
@@ -43,7 +43,7 @@ def decode(data: bytes | bytearray) -> Message:
 
 
 def encode(reply: Mapping[str, object]) -> bytes:
-    """Return the reply with its NUL byte. A character that UTF-8 does not have becomes "?"."""
+    """Encode a reply with its NUL byte. Characters that UTF-8 cannot encode become "?"."""
     try:
         return msgspec.json.encode(reply) + b"\0"
     except UnicodeEncodeError:  # an error message contains a file name that is not UTF-8
@@ -52,7 +52,7 @@ def encode(reply: Mapping[str, object]) -> bytes:
 
 
 def encode_part(reply: Mapping[str, object]) -> bytes:
-    """Return one of many replies to the same call. It is not the last."""
+    """Encode a reply of a stream that is not its last reply."""
     return encode({"parameters": reply, "continues": True})
 
 

@@ -31,7 +31,7 @@ MAX_PATH_BYTES = 107
 
 
 class CallError(Exception):
-    """The answer to a call that is not done: a Varlink error, with its full name."""
+    """A Varlink error reply. `name` is the error's fully qualified name."""
 
     def __init__(self, name: str, parameters: Mapping[str, Any] | None = None) -> None:
         super().__init__(name)
@@ -44,6 +44,6 @@ class CallError(Exception):
 
 
 def interface_text(name: str) -> str:
-    """The description of one of `INTERFACES`, in the Varlink interface definition language."""
+    """Return the definition of one of `INTERFACES`, in the Varlink IDL."""
     file = resources.files("raftd.varlink").joinpath("interfaces").joinpath(f"{name}.varlink")
     return file.read_text("utf-8")

@@ -1,9 +1,9 @@
-"""Sends the replies of one connection in the order of the calls, in whatever order they are made.
+"""Sends the replies of one connection in call order, regardless of the order in which they finish.
 
-Each call has a `ReplySlot` in a queue. `flush` sends all replies that are ready in one write, and a
-task sends what the socket does not take at once. A stream sends its parts directly, once its slot
-is the first. Large answers are made only when there is room for them: see
-raftd.scheduler.promise.Recipient. The memory for calls and replies is counted here.
+Each call has a `ReplySlot` in a queue. `flush` sends all ready replies in one write, and a task
+sends whatever the socket does not accept immediately. A stream sends its parts directly, once its
+slot is first in the queue. Large answers are built only when there is room for them: see
+raftd.scheduler.promise.Recipient. This module also accounts for the memory of calls and replies.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ logger = logging.getLogger("raftd.varlink")
 
 
 _RESUMED = 32
-"""answers at a time: their sizes are unknown until they are made"""
+"""The number of waiting answers to resume at a time. Their sizes are unknown until built."""
 
 
 class ReplySlot(msgspec.Struct, eq=False):
@@ -55,7 +55,9 @@ class ReplySlot(msgspec.Struct, eq=False):
 
 
 class Replies:
-    """`on_progress` is called when there is more room, and `on_break` when no more replies can be
+    """The reply queue of one connection.
+
+    `on_progress` is called when there is more room, and `on_break` when no more replies can be
     sent. `spawn` starts a task."""
 
     def __init__(
@@ -69,13 +71,13 @@ class Replies:
         spawn: Callable[..., Any],
     ) -> None:
         self.slots: deque[ReplySlot] = deque()
-        """of all calls whose reply has not been sent, in their order"""
+        """The slots of all calls whose reply has not been sent, in call order."""
         self.held = 0
-        """bytes of calls under way and of unsent replies"""
+        """The bytes of calls in flight and of unsent replies."""
         self.unsent = 0
-        """bytes of unsent replies"""
+        """The bytes of unsent replies."""
         self.waiting: list[tuple[int, ReplySlot, Callable[[], None]]] = []
-        """slots whose answers are made when there is room: a heap, in the order of the calls"""
+        """A heap, in call order, of the slots whose answers are built once there is room."""
         self.broken = False
         self._socket = sock
         self._limits = limits
@@ -116,8 +118,10 @@ class Replies:
             self.unsent += len(reply)
 
     def has_room(self, slot: ReplySlot) -> bool:
-        """Whether to make the answer for `slot` now. That for the first slot is always made,
-        because all others wait for it. An answer after one that waits could not be sent."""
+        """Return whether to build the answer for `slot` now.
+
+        The first slot's answer is always built, because all others wait for it. An answer behind a
+        waiting one is not built, because it could not be sent."""
         if self.broken or (self.waiting and self.waiting[0][0] < slot.number):
             return False
         return self.unsent < self.most or slot.oneway or self.slots[0] is slot
@@ -148,8 +152,8 @@ class Replies:
             return
 
     def send_part_now(self, slot: ReplySlot, part: bytes) -> bool:
-        """Like `send_part`, but without waiting. Returns False if something else comes first, or if
-        the part is large: all clients get it at once, and would need too much memory."""
+        """Send like `send_part`, but without waiting. Return False if another reply must go first,
+        or if the part is large: sending it to all clients at once would take too much memory."""
         if self._sending or not self.slots or self.slots[0] is not slot or len(part) > LITTLE:
             return False
         if self._take(len(part)):

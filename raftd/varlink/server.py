@@ -94,7 +94,7 @@ class _Server:
         self._owner_of = owner_of
         self._budget: Budget[Connection] = Budget(scheduler, limits)
         self._accepted: Turns[Connection] = Turns()
-        """connections that have not been started"""
+        """Accepted connections whose tasks have not been started."""
         self._nursery: trio.Nursery
         self._client_left = trio.Event()
         self._stopped = trio.Event()
@@ -166,8 +166,8 @@ class _Server:
         self._accepted.add(connection)
 
     def _make_room(self, newcomer: Owner) -> bool:
-        """Close a connection of the process that has the most. Returns False if that is
-        `newcomer`."""
+        """Close a connection of the process that has the most connections. Return False, and close
+        nothing, if that process is `newcomer`."""
         oldest = self._budget.to_replace(newcomer)
         most = newcomer if oldest is None else oldest.owner
         self._warn(

@@ -1,7 +1,7 @@
 """Creates the file of the Unix socket, with the right group and mode, and removes it at the end.
 
-A daemon that is killed leaves its socket file. The next one replaces the file only if no process
-answers there.
+A killed daemon leaves its socket file behind. The next daemon replaces the file only if no process
+is listening on it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftd.varlink.protocol import MAX_PATH_BYTES
 
 MODE = 0o660
 _BACKLOG = 512
-"""new connections that wait. With more, each waits longer if clients never stop connecting"""
+"""The listen backlog. A longer one would make each client wait longer under a sustained flood."""
 _PROBE_TIMEOUT = 1.0
 _ONLY_FOR_THE_SERVICE = (
     "; if only the service cannot write there, allow it with ReadWritePaths= (see socket in"
@@ -43,7 +43,7 @@ class SocketFile:
     """A listening, non-blocking socket at `path` with mode 0660 and, if given, this group."""
 
     def __init__(self, path: Path, group: str | None) -> None:
-        """Raises SocketError, SocketInUse, and then leaves no file."""
+        """Bind and listen. Raises SocketError or SocketInUse, and leaves no file behind then."""
         self.path = path
         size = len(os.fsencode(path))
         if size > MAX_PATH_BYTES:
@@ -84,7 +84,7 @@ class SocketFile:
     def close(self) -> None:
         """Stop listening and remove the file, unless another daemon has replaced it."""
         self.socket.close()
-        with suppress(OSError):  # gone already, or its directory is
+        with suppress(OSError):  # the file or its directory is already gone
             if self._inode and self.path.lstat().st_ino == self._inode:
                 self.path.unlink()
 

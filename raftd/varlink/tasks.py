@@ -1,8 +1,8 @@
 """Runs the calls of one connection whose handlers are coroutines, each in its own task.
 
 A call with "more" is a stream: its handler sends replies until it returns or the client is gone.
-Such a call may need long between two waits, for example to read a page of the log. So it waits for
-its turn at its start, and a stream also after each reply.
+Such a handler can run for a long time without yielding, for example to read a page of the log. It
+therefore waits for its turn before it starts, and a stream also waits after each reply.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from raftd.varlink.handlers.dispatch import Method
 from raftd.varlink.replies import Replies, ReplySlot
 
 _BYTES_OF_CALL = 512
-"""A reply with so many bytes more takes as long as one more call."""
+"""Sending this many bytes of a reply has the scheduling cost of one call."""
 
 
 class Tasks:
-    """`spawn` starts a task, `turn` is `Poller.turn`, and `on_end` is called when a handler has
-    finished, before its reply is sent. `has_left` says whether the client has hung up."""
+    """The handler tasks of one connection.
+
+    `spawn` starts a task, `turn` is `Poller.turn`, and `on_end` is called when a handler has
+    finished, before its reply is sent. `has_left` returns whether the client has hung up."""
 
     def __init__(
         self,
@@ -62,14 +64,16 @@ class Tasks:
             self._spawn(self._answer, slot, method, arguments, self._caller)
 
     def end_streams(self) -> None:
-        """A client that hangs up because of that may still rely on what it was told."""
+        """Cancel all streams, and first record whether the client had already hung up.
+
+        A client that hangs up only because its stream ended may still rely on its last reply."""
         if self._streams and self._had_left is None:
             self._had_left = self._has_left()
         for scope in self._streams:
             scope.cancel()
 
     def close(self) -> None:
-        """All have ended."""
+        """Drop the references to the connection. Call this after all tasks have ended."""
         self._spawn = self._on_end = bool  # they refer to the connection
 
     def _client_has_left(self) -> bool:

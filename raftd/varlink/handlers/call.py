@@ -1,4 +1,4 @@
-"""What handlers get and return, and checks of parameters that several handlers share.
+"""The argument and result types of handlers, and shared parameter checks.
 
 A handler is a method with the Varlink method's name in snake_case and the same parameters in the
 same order: `handler(call, *parameters)`. It returns the reply's parameters, or `Later`, or raises
@@ -23,8 +23,8 @@ T = TypeVar("T")
 
 
 class Later(msgspec.Struct, Generic[T], eq=False):
-    """A reply that `to_reply` makes when the answer arrives. It needs no task, because thousands of
-    calls may wait like this. `to_reply` may raise CallError."""
+    """A deferred reply, which `to_reply` builds when the answer arrives. It uses no task, because
+    thousands of calls may wait like this. `to_reply` may raise CallError."""
 
     answer: Answer[T]
     to_reply: Callable[[T], Reply]
@@ -35,26 +35,28 @@ class Later(msgspec.Struct, Generic[T], eq=False):
 
 
 Handler = Callable[..., Any]
-"""It returns `Reply`, `Later` or an awaitable of `Reply`."""
+"""A handler returns `Reply`, `Later` or an awaitable of `Reply`."""
 
 
 class Send(Protocol):
-    """Sends one of many replies, and waits until the client has room for it."""
+    """Sends one reply of a stream, and waits until the client has room for it."""
 
     async def __call__(
         self, reply: Reply | bytes, *, patience: float | None = None, files: Sequence[int] = ()
     ) -> None:
-        """A client that reads nothing for `patience` seconds is disconnected; None: the usual
-        time. `files` are descriptors that it gets, too. Bytes are an encoded reply."""
+        """Send `reply`, which is already encoded if it is bytes, with the descriptors `files`.
+
+        A client that reads nothing for `patience` seconds is disconnected. None selects the default
+        timeout."""
         ...
 
 
 class Call(msgspec.Struct, frozen=True):
-    """Who calls, and how to answer.
+    """The context of a call: who is calling, and how to stream replies.
 
-    `send` is None unless the call has "more". `send_now` sends replies that are encoded already,
-    without waiting, or returns False if others come first. `has_left` says whether the client has
-    hung up."""
+    `send` is None unless the call has "more". `send_now` sends encoded replies without waiting, or
+    returns False if other replies must go first. `has_left` returns whether the client has hung
+    up."""
 
     caller: Caller
     send: Send | None = None

@@ -1,4 +1,4 @@
-"""io.raftd.KV.CompareAndSet as a transaction: `to_txn` makes it, and `reply` the answer."""
+"""io.raftd.KV.CompareAndSet: `to_txn` builds its transaction, and `reply` converts the outcome."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def to_txn(
     absent: bool | None,
     value: bytes | None,
 ) -> Txn:
-    """Raises CallError unless exactly one thing is expected."""
+    """Build the transaction. Raises CallError unless exactly one expectation is given."""
     given: dict[str, Compare] = {}
     if expected_revision is not None:
         given["expected_revision"] = Compare(key, "modified", "=", expected_revision)
@@ -32,7 +32,7 @@ def to_txn(
 
 
 def reply(txn: Txn, outcome: Outcome) -> Reply:
-    """Raises CallError (CompareFailed)."""
+    """Return the reply if the comparison succeeded, or else raise CallError (CompareFailed)."""
     if outcome.succeeded:
         return {"revision": outcome.revision, "existed": txn.compare[0].operand != 0}
     items = outcome.results[0].items

@@ -34,7 +34,7 @@ from raftd.varlink.protocol import CallError
 logger = logging.getLogger("raftd.varlink")
 
 _ECHO = 200
-"""characters of a caller's own words that an error repeats"""
+"""The maximum number of characters of the caller's input that an error repeats."""
 _ERRORS: Mapping[str, str] = {
     Code.NO_QUORUM: "NoQuorum",
     Code.OUTCOME_UNKNOWN: "OutcomeUnknown",
@@ -57,7 +57,7 @@ _RESULTS: Mapping[str, str] = {
 """How errors count in the metrics, by their name or code. All others are REJECTED."""
 _UNCOUNTED = {"GetMetrics"}
 _PLACE = re.compile(r" at `\$([][0-9a-z_.]+)`")
-"""where in a parameter msgspec has found something wrong"""
+"""Extracts the location of an invalid value within a parameter from msgspec's error message."""
 
 
 class Method:
@@ -106,7 +106,7 @@ class Method:
             return self._arguments_one_by_one(parameters)
 
     def _arguments_one_by_one(self, parameters: msgspec.Raw) -> tuple[Any, ...]:
-        """Like `arguments`, but slower, and knows which parameter is wrong."""
+        """Decode like `arguments`, but more slowly, to find out which parameter is invalid."""
         try:
             given = msgspec.json.decode(parameters, type=dict[str, msgspec.Raw] | None) or {}
         except MALFORMED as error:
@@ -207,7 +207,7 @@ class Handlers:
 
 
 def _has_struct(hint: object) -> bool:
-    """Does a handler say more about a parameter than the interface?"""
+    """Return whether a handler's type hint contains a Struct, which refines the interface type."""
     return any(
         (isinstance(each, type) and issubclass(each, msgspec.Struct)) or _has_struct(each)
         for each in get_args(hint)

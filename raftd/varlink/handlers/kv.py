@@ -85,7 +85,7 @@ class KV:
         stale: bool | None,
         timeout_ms: int | None,
     ) -> Later[Item | None]:
-        """The key stays as the caller wrote it, for NotFound."""
+        """Read a key. `key` arrives as base64, so that NotFound can echo it unchanged."""
         answer = self._store.get(
             from_base64("key", key),
             revision=revision,

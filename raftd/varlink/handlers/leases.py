@@ -72,7 +72,8 @@ class Leases:
         reserve_ms: int | None,
         timeout_ms: int | None,
     ) -> Reply:
-        """A client that does not read the replies may still rely on its session."""
+        """Stream a session's state. Writes never time out, because a client that does not read the
+        replies may still rely on its session."""
         if call.send is None:
             raise CallError(EXPECTED_MORE)
         within("resume", resume)

@@ -80,7 +80,7 @@ class Members:
 
 
 def as_change(report: msgspec.Struct, file: str | None) -> Reply:
-    """The interface's type Change."""
+    """Convert a report to the interface's Change type."""
     fields = msgspec.structs.asdict(report)
     del fields["join"], fields["addresses"]
     return {**fields, "configuration_file": file}
@@ -89,7 +89,7 @@ def as_change(report: msgspec.Struct, file: str | None) -> Reply:
 def _change(
     action: str, name: str, new_name: str | None, address: str | None, *, learner: bool
 ) -> Change:
-    """Raises CallError (InvalidParameter)."""
+    """Build the membership change. Raises CallError (InvalidParameter) if a parameter is absent."""
     if address is None and action in {"add", "replace", "set_address"}:
         raise invalid("address")
     if new_name is None and action == "replace":

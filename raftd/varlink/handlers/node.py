@@ -12,7 +12,7 @@ from raftd.varlink.protocol import NODE as INTERFACE
 
 DEFAULT_COUNT = 100
 MAX_COUNT = 10_000
-"""entries in one reply. With "more" there is no limit, and each reply has at most PAGE"""
+"""The limit on entries in one reply. With "more" there is no limit, and each reply has one PAGE."""
 PAGE = 1000
 
 

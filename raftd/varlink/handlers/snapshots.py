@@ -8,7 +8,7 @@ from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
 
 PIECE = 256 << 10
-"""bytes in one reply"""
+"""The snapshot bytes in one reply."""
 CATCH_UP_MS = 3000
 """How long Take waits for a quorum by default. Without a quorum, the snapshot must still be done
 before a client with the usual timeout of 5 seconds gives up."""

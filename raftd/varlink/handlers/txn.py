@@ -1,4 +1,4 @@
-"""Transactions on the socket: `to_txn` reads their parameters, and `reply` makes the answer.
+"""Transactions on the socket: `to_txn` converts their parameters, and `reply` their outcome.
 
 `Compare` and `Operation` are the types of the same names in io.raftd.KV.varlink.
 """
@@ -61,8 +61,10 @@ class Inner(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def check_length(parameters: msgspec.Raw) -> None:
-    """Raises CallError, before a million operations are decoded. No string in a transaction has a
-    brace, and each of its parts has one, or two if it is nested."""
+    """Raise CallError for an oversized transaction, before its operations are decoded.
+
+    Counting braces is enough: no string in a transaction contains one, and each comparison or
+    operation has one, or two if it is a nested transaction."""
     if bytes(parameters).count(b"{") > 2 * MAX_OPERATIONS + 1:
         raise CallError(f"{KV}.Invalid", {"reason": TOO_LONG})
 
@@ -73,7 +75,10 @@ def to_txn(
     otherwise: list[Operation] | None,
     where: str = "",
 ) -> Txn:
-    """Raises Invalid, or CallError, which names the wrong part, as in "then[2].txn.compare[0]"."""
+    """Convert the parameters to a store transaction.
+
+    Raises Invalid, or CallError with the path of the invalid part, as in "then[2].txn.compare[0]".
+    """
     if where.count(".txn.") >= MAX_DEPTH:
         raise Invalid(TOO_DEEP)
     return Txn(
