@@ -117,7 +117,7 @@ class Connection:
             self._end_streams_without_client()
         if self._is_watched and self._incoming.is_late(now):
             seconds = self._limits.message_timeout
-            self._refuse_bytes(f"a call was not complete {seconds:g} s after its first byte")
+            self._refuse_bytes(f"timed out after {seconds:g} s waiting for the rest of a call")
         return self._tasks.has_streams or self._incoming.has_part
 
     def pause(self) -> None:
@@ -136,7 +136,7 @@ class Connection:
             except Malformed as error:
                 self._refuse_bytes(str(error))
             except OutOfMemory:
-                reason = "too many large calls at once; try again later"
+                reason = "too many concurrent large calls; try again later"
                 self._refuse(CallError(protocol.BUSY, {"reason": reason}))
             self._go_on()
         except Exception as error:

@@ -42,7 +42,7 @@ class Incoming:
             size = 0
         if size == 0:
             if self._pieces:
-                raise Malformed("the last call has no NUL byte at its end")
+                raise Malformed("the last call is not terminated by a NUL byte")
             return False
         if not self._memory.take(size, self.held):
             raise OutOfMemory
@@ -78,7 +78,7 @@ class Incoming:
     def check_size(self, size: int) -> None:
         """Raise Malformed if `size` exceeds the limit for one call."""
         if size > self._limits.message_bytes:
-            raise Malformed(f"a call has more than {self._limits.message_bytes} bytes")
+            raise Malformed(f"a call exceeds the limit of {self._limits.message_bytes} bytes")
 
     @property
     def has_part(self) -> bool:

@@ -241,7 +241,9 @@ class Replies:
                     with trio.move_on_after(patience) as scope:
                         await trio.lowlevel.wait_writable(self._socket)
                     if scope.cancelled_caught:
-                        logger.warning("closed a client that read no replies for %g s", patience)
+                        logger.warning(
+                            "disconnecting a client: it read no replies for %g s", patience
+                        )
                         self.break_off()
                 except OSError:
                     self.break_off()
@@ -257,7 +259,9 @@ class Replies:
         return False
 
     def _out_of_memory(self) -> None:
-        logger.warning("closed a client: all clients together have too many unread replies")
+        logger.warning(
+            "disconnecting a client: unread replies of all clients exceed the memory limit"
+        )
         self.break_off()
 
     def _sent(self, size: int) -> None:

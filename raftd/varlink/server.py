@@ -141,8 +141,8 @@ class _Server:
                     self._add(listener.accept()[0])
             except (BlockingIOError, ConnectionAbortedError):
                 pass
-            except OSError as error:  # usually too many open files, which passes
-                self._warn("cannot take new connections now: %s", error.strerror)
+            except OSError as error:  # usually too many open files, which is temporary
+                self._warn("cannot accept connections: %s", error.strerror)
                 await trio.sleep(_RETRY_SECONDS)
             self.begin_accepted(_BEGUN_AT_ONCE)
 
@@ -171,7 +171,7 @@ class _Server:
         oldest = self._budget.to_replace(newcomer)
         most = newcomer if oldest is None else oldest.owner
         self._warn(
-            "the limit of %d connections is reached: process %d of user %d has %d of them",
+            "connection limit of %d reached: process %d of user %d has %d connections",
             self._limits.connections,
             most.pid,
             most.uid,
@@ -188,7 +188,7 @@ class _Server:
         except* AssertionError:
             raise  # the daemon's state may be wrong, so it must stop
         except* Exception as failures:
-            logger.exception("the connection of a client ended unexpectedly", exc_info=failures)
+            logger.exception("a client connection failed unexpectedly", exc_info=failures)
         finally:
             self._budget.discard(connection)
             self._client_left.set()

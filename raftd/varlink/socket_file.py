@@ -47,8 +47,8 @@ class SocketFile:
         self.path = path
         size = len(os.fsencode(path))
         if size > MAX_PATH_BYTES:
-            reason = f"its path has {size} bytes, more than the {MAX_PATH_BYTES} of a socket"
-            raise SocketError(path, f"{reason}; set a shorter one (socket)")
+            reason = f"the path is {size} bytes long, but the limit is {MAX_PATH_BYTES}"
+            raise SocketError(path, f"{reason}; set `socket` to a shorter path")
         group_id = None if group is None else _group_id(path, group)
         try:
             path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -76,7 +76,7 @@ class SocketFile:
         except PermissionError as error:
             if group_id is None or not self._inode:
                 raise SocketError(self.path, _reason(error)) from error
-            reason = f"the user of this node is not in group {group!r} (socket_group); add it"
+            reason = f"the node's user is not in group {group!r} (socket_group); add the user to it"
             raise SocketError(self.path, reason) from error
         except OSError as error:
             raise SocketError(self.path, _reason(error)) from error
@@ -93,7 +93,9 @@ def _group_id(path: Path, group: str) -> int:
     try:
         return grp.getgrnam(group).gr_gid
     except KeyError:
-        reason = f"there is no group {group!r} (socket_group); create it, or set another"
+        reason = (
+            f"group {group!r} does not exist; create it, or set `socket_group` to another group"
+        )
         raise SocketError(path, reason) from None
 
 
@@ -103,9 +105,12 @@ def _remove_stale(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise SocketError(path, "this file is not a socket; move it away")
+        raise SocketError(path, "the file exists and is not a socket; move or remove it")
     if _is_served(path):
-        raise SocketInUse(path, "another process uses it; stop it, or set another path (socket)")
+        raise SocketInUse(
+            path,
+            "another process is using it; stop that process, or set `socket` to another path",
+        )
     path.unlink(missing_ok=True)
 
 

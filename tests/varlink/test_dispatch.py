@@ -161,7 +161,7 @@ async def test_an_unexpected_exception_is_reported_and_logged(
     socket: Socket, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     node.failure = OSError("the disk is gone")
-    reason = {"reason": "unexpected failure (OSError); the daemon's log has more"}
+    reason = {"reason": "unexpected failure (OSError); see the daemon's log for details"}
     with caplog.at_level(logging.ERROR):
         assert await refused(socket, "KV.Put", key=A, value=B) == ("KV.OutcomeUnknown", reason)
         assert await refused(socket, "Node.GetLogEntry", index=1) == ("Node.OutcomeUnknown", reason)

@@ -73,7 +73,7 @@ async def test_a_slow_client_gets_all_answers(
             assert not host.node.reads.waiting
             for _ in range(COUNT):
                 await receive(client)
-        assert "closed a client" not in caplog.text
+        assert "disconnecting a client" not in caplog.text
 
 
 @pytest.mark.parametrize("hangs_up", [False, True])
@@ -133,4 +133,4 @@ async def test_many_clients_share_the_memory(
             for client in clients:
                 for _ in range(20):
                     await receive(client)
-        assert "closed a client" not in caplog.text
+        assert "disconnecting a client" not in caplog.text

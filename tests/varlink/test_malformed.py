@@ -95,7 +95,7 @@ async def test_a_call_over_the_limit_is_refused(path: Path, node: FakeNode, exce
         assert error_name(reply) == ("ProtocolError" if excess > 0 else None)
         if excess > 0:
             assert reply is not None
-            assert reply["parameters"]["reason"] == "a call has more than 300000 bytes"
+            assert reply["parameters"]["reason"] == "a call exceeds the limit of 300000 bytes"
             assert await client.receive() is None
 
 

@@ -60,7 +60,7 @@ async def test_connections_over_the_limit_are_refused(
             reply = await client.receive()
             assert reply == {"error": protocol.TOO_MANY_CONNECTIONS, "parameters": {"limit": 100}}
             assert await client.receive() is None
-        assert caplog.text.count("the limit of 100 connections is reached") == 1
+        assert caplog.text.count("connection limit of 100 reached") == 1
         for client in clients[:50]:
             await client.close()
         await wait_all_tasks_blocked()
@@ -177,7 +177,7 @@ async def test_clients_wait_while_too_many_files_are_open(
             assert listener.accepts < 10
             server.stop()
             nursery.cancel_scope.cancel()
-    assert caplog.text.count("cannot take new connections now: Too many open files") == 1
+    assert caplog.text.count("cannot accept connections: Too many open files") == 1
 
 
 # Start and end
@@ -201,7 +201,7 @@ async def test_clients_can_connect_when_it_has_started(
 async def test_an_unknown_group_is_refused(
     scheduler: Scheduler, path: Path, node: FakeNode
 ) -> None:
-    with pytest.raises(SocketError, match="there is no group"):
+    with pytest.raises(SocketError, match=r"group .* does not exist"):
         await serve(scheduler, path, handlers_of(node), group="nobodys-group")
 
 
@@ -334,7 +334,7 @@ async def test_a_connection_that_fails_unexpectedly_ends_alone(
         assert await client.receive() is None
         node.name = "node1"
         assert error_name(await other.call(VERSION)) is None
-    assert "the connection of a client ended unexpectedly" in caplog.text
+    assert "a client connection failed unexpectedly" in caplog.text
 
 
 @pytest.mark.system

@@ -105,7 +105,7 @@ async def test_replies_of_all_clients_share_a_bound(
             await wait_all_tasks_blocked()
         answered = [await client.receive() for client in clients if await has_reply(client.stream)]
         assert 1 <= len(answered) <= 5
-        assert "closed a client: all clients together" in caplog.text
+        assert "disconnecting a client: unread replies of all clients" in caplog.text
         await wait_all_tasks_blocked()
         for _ in range(10):
             assert error_name(await (await connect(path)).call(READ_LOG, {"count": 10_000})) is None

@@ -63,7 +63,7 @@ def test_the_socket_has_the_given_group(path: Path) -> None:
 
 
 def test_an_unknown_group_is_refused(path: Path) -> None:
-    with pytest.raises(SocketError, match="there is no group 'nobodys-group'"):
+    with pytest.raises(SocketError, match="group 'nobodys-group' does not exist"):
         SocketFile(path, "nobodys-group")
     assert not path.exists()
 
@@ -89,7 +89,7 @@ def test_a_stale_socket_is_replaced(stale: Path) -> None:
 @pytest.mark.system
 def test_a_socket_in_use_is_not_replaced(path: Path) -> None:
     first = SocketFile(path, None)
-    with pytest.raises(SocketInUse, match="another process uses it"):
+    with pytest.raises(SocketInUse, match="another process is using it"):
         SocketFile(path, None)
     assert connects(path)
     first.close()
@@ -111,14 +111,14 @@ def test_a_file_that_is_not_a_socket_is_not_replaced(path: Path, make: object) -
     assert callable(make)
     make(path)
     before = path.lstat().st_ino
-    with pytest.raises(SocketError, match="this file is not a socket; move it away"):
+    with pytest.raises(SocketError, match="the file exists and is not a socket; move or remove it"):
         SocketFile(path, None)
     assert path.lstat().st_ino == before
 
 
 def test_a_path_that_is_too_long(tmp_path: Path) -> None:
     path = tmp_path / ("é" * 60)
-    with pytest.raises(SocketError, match="more than the 107 of a socket; set a shorter one"):
+    with pytest.raises(SocketError, match="the limit is 107; set `socket` to a shorter path"):
         SocketFile(path, None)
 
 

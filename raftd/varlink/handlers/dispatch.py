@@ -150,7 +150,7 @@ class Method:
                 return self._translated(error)
         logger.error("%s failed unexpectedly", self.name, exc_info=error)
         name = "OutcomeUnknown" if "OutcomeUnknown" in self._interface.errors else "Refused"
-        reason = f"unexpected failure ({type(error).__name__}); the daemon's log has more"
+        reason = f"unexpected failure ({type(error).__name__}); see the daemon's log for details"
         return self._error(name, {"reason": reason})
 
     def _translated(self, error: errors.CallFailed) -> CallError:
