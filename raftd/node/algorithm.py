@@ -1,8 +1,8 @@
 """The Raft algorithm as the rest of the node uses it.
 
-Each call passes on the current time, and makes the loop (raftd.node.loop) act on the result at the
-end of this turn. No caller can forget that. A node that did would not be wrong, only mysteriously
-slow.
+Each call passes on the current time, and schedules the loop (raftd.node.loop) to act on the result
+at the end of this turn of the event loop, so that no caller can forget to. An omission would not
+make the node incorrect, only mysteriously slow.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ _NO_WITNESS = Witness("", 0, 0)
 
 
 class Algorithm:
-    """`raftd.raft.raft.Raft` explains the calls."""
+    """A wrapper around `raftd.raft.raft.Raft`, which documents the methods."""
 
     def __init__(self, raft: Raft, scheduler: Scheduler) -> None:
         self._raft = raft
         self._scheduler = scheduler
         self.state: View = raft.state
         self.act: Call = bool
-        """It is called when something has changed. The loop sets it once, at the start."""
+        """Called when something has changed. The loop sets it once, at startup."""
         self.handed_over_term = -1
-        """The last term whose leader is known to have asked another node to take over."""
+        """The last term whose leader is known to have started a leadership transfer."""
         self.transfer_reason = ""
-        """Why this node has last begun a transfer, for raftd.node.events."""
+        """The reason for this node's last leadership transfer, for raftd.node.events."""
 
     def changed(self) -> None:
         """Make the loop act at the end of this turn."""
@@ -67,13 +67,14 @@ class Algorithm:
     def propose(
         self, payloads: Sequence[bytes], kind: EntryType = EntryType.COMMAND
     ) -> tuple[int, int]:
-        """Raises NotLeader, Busy."""
+        """Append entries, and return the first index and the term. Raises NotLeader, Busy."""
         appended = self._raft.propose(trio.current_time(), payloads, kind)
         self.changed()
         return appended
 
     def change_membership(self, change: Change) -> tuple[int, int]:
-        """Raises NotLeader, Busy, ChangeRefused."""
+        """Begin the change, and return its index and term. Raises NotLeader, Busy,
+        ChangeRefused."""
         appended = self._raft.change_membership(trio.current_time(), change)
         self.changed()
         return appended
@@ -86,12 +87,12 @@ class Algorithm:
         self._raft.rank(ranks)
 
     def reached_level(self, level: int) -> None:
-        """The state has this feature level."""
+        """Enable what the algorithm may use now that the state has reached this feature level."""
         if level >= features.RELEASE_0_3:
             self._raft.use_shortcuts()
 
     def read_index(self, witness: Witness | None, *, needs_index: bool) -> int:
-        """Raises NotLeader."""
+        """Request a read index, and return the ticket for the result. Raises NotLeader."""
         ticket = self._raft.read_index(trio.current_time(), witness, needs_index=needs_index)
         self.changed()
         return ticket
@@ -111,13 +112,13 @@ class Algorithm:
         self.changed()
 
     def witness(self) -> Witness:
-        """Before the cluster knows witnesses, one of no term."""
+        """Return this node's witness, or one with term 0 if the cluster cannot use them yet."""
         return self._raft.witness() if self.state.has_shortcuts else _NO_WITNESS
 
     def transfer_leadership(
         self, target: str | None, reason: str = "transfer", *, resign: bool = False
     ) -> str:
-        """Raises NotLeader, Busy, TransferRefused."""
+        """Begin a transfer, and return its target. Raises NotLeader, Busy, TransferRefused."""
         target = self._raft.transfer_leadership(trio.current_time(), target, resign=resign)
         self.transfer_reason = reason
         self.changed()
@@ -153,7 +154,7 @@ class Algorithm:
     # ---- for the loop, and for reports
 
     def take_update(self, *, details: bool) -> Update:
-        """`details` adds the notes of level debug."""
+        """Return everything that has changed since the last call. `details` adds debug notes."""
         self._raft.set_details(details)
         return self._raft.take_update()
 

@@ -22,11 +22,11 @@ MEMORY = 4
 """Failures are forgotten after this many times the length of the last back-off."""
 MAX_ABSTENTION = 9
 LOSSES, LOSSES_WINDOW = 3, 60
-"""To lose leadership unintentionally so often within this time is a failure, too."""
+"""Losing leadership unintentionally this many times within this time also counts as a failure."""
 
 
 class Backoff:
-    """`timeout` is the longest election timeout, in seconds."""
+    """The back-off state of this node. `timeout` is the longest election timeout, in seconds."""
 
     def __init__(self, raft: Algorithm, timeout: float) -> None:
         self._raft = raft
@@ -62,8 +62,8 @@ class Backoff:
         self.until = -math.inf
 
     def lost_leadership(self) -> None:
-        """Record an unintended loss. A leader whose connections break again and again may never
-        lead for long enough to find out that it is degraded."""
+        """Record an unintended loss of leadership. A leader whose connections keep breaking may
+        never stay the leader for long enough to detect that it is degraded."""
         now = trio.current_time()
         self._losses.append(now)
         if self.until <= now < self._forgotten_at:

@@ -41,7 +41,7 @@ class Clock:
         """The same for `own`, at the last comparison."""
         self._current_until = -math.inf
         self.comparing = trio.Lock()
-        """Is held while the voters are asked, so that concurrent callers share one comparison."""
+        """Held while the voters are polled, so that concurrent callers share one comparison."""
         self.compared_at = -math.inf
         """The monotonic time at which the last comparison ended, with or without a majority."""
 

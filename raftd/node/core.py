@@ -1,7 +1,7 @@
-"""`Core`, the value that every part of a running node gets.
+"""`Core`: the settings and objects that all components of a running node share.
 
-Everything in it exists before the parts do. The parts themselves are not in it: a part that needs
-another gets it as an argument, so that "go to definition" leads from each to the next.
+Everything in it exists before the components do. The components themselves are not in it: one that
+needs another receives it as an argument, so that "go to definition" leads from each to the next.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ class NodeSettings(msgspec.Struct, frozen=True):
     snapshot_log_bytes: int = 256 << 20
     log_tail_bytes: int = 0
     check_interval: float = 10.0
-    """Between two checks of the state."""
+    """The time between two comparisons of the members' states."""
     history_bytes: int = 64 << 20
-    """How much of the history of keys is kept."""
+    """The maximum size of the key history."""
     history_age: float = 30 * 86_400.0
-    """For how long it is kept."""
+    """The maximum age of the key history."""
     feature_level: int = features.SUPPORTED
     """The feature level that this node reports as supported."""
     priority: int = 1
-    """How much this node should lead, compared with the others. With 0 only as a last resort."""
+    """The leadership priority. A node with priority 0 becomes the leader only as a last resort."""
     listens: bool = True
     """Whether other nodes can connect to this one."""
     early_entry_bytes: int = 1 << 20
@@ -52,18 +52,18 @@ class NodeSettings(msgspec.Struct, frozen=True):
 class Core:
     raft: Algorithm
     state: View
-    """What the algorithm knows."""
+    """A read-only view of the algorithm's state."""
     disk: Disk
     machine: StateMachine
     machine_lock: trio.Lock
-    """Only its holder may change the state machine."""
+    """Must be held to change the state machine."""
     scheduler: Scheduler
     settings: NodeSettings
     health: Health
     wall_clock: Callable[[], float]
-    """Returns seconds since 1970. No safety of the algorithm depends on them."""
+    """Returns this host's Unix time in seconds. The algorithm's safety does not depend on it."""
     clock: Clock
-    """On the leader, the time of day that goes into entries."""
+    """The majority's wall-clock time. The leader writes it into new entries."""
     roles_changed: ParkingLot
     """Wakes tasks when role, leader or term change, or a transfer begins or ends."""
     progressed: ParkingLot
@@ -74,8 +74,8 @@ class Core:
 
     @property
     def awaits_first_leader(self) -> bool:
-        """Whether this node knows no leader, but has only just started. That is no evidence that
-        the cluster has none."""
+        """Whether this node knows no leader but has only just started, so the cluster may well
+        have one."""
         return self.state.leader is None and trio.current_time() < self._starting_until
 
     async def first_leader(self, timeout: float) -> None:
@@ -86,12 +86,12 @@ class Core:
 
     @property
     def _starting_until(self) -> float:
-        """All nodes may have started together, and their election may have a split vote."""
+        """The end of the startup period. It allows for a split vote if all nodes start together."""
         return self.started_at + 2 * self.settings.raft.election_timeout[1]
 
     @property
     def phase(self) -> float:
-        """From 0 to below 1, and different for each member. A node does heavy work earlier by this
-        fraction of its interval, so that the others can make a majority meanwhile."""
+        """A fraction from 0 to below 1 that differs between members. A node does expensive work
+        earlier by this fraction of its interval, so that the others still form a majority."""
         members = sorted({self.state.name, *self.state.configuration.members})
         return members.index(self.state.name) / len(members)

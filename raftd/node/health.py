@@ -1,8 +1,8 @@
-"""What keeps this node from working: a disk that takes no writes, or a state that is wrong.
+"""Tracks what keeps this node from working: a disk that accepts no writes, or a diverged state.
 
-A node that is not healthy does not campaign, and as the leader it resigns. If its disk only hangs,
-raftd.node.admin.degradation decides that. A node that is drained or backs off leads only as a last
-resort.
+An unhealthy node does not campaign, and resigns if it is the leader. If its disk is only stalled,
+raftd.node.admin.degradation decides whether it resigns. A node that is drained or backing off
+becomes the leader only as a last resort.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ QUICK = 0.02
 """Seconds in which a healthy disk finishes a write."""
 SLOW = 0.1
 SLOW_SAVES, OF_SAVES = 5, 20
-"""A disk is slow if so many of its last saves took SLOW seconds."""
+"""A disk is slow if SLOW_SAVES of its last OF_SAVES saves took at least SLOW seconds."""
 TYPICAL_OF, TYPICAL_WINDOW_S = 5, 30.0
 STALLED = "disk stalled: a write does not finish"
 
@@ -32,7 +32,8 @@ log = logging.getLogger("raftd.node")
 
 
 class Health:
-    """`stall_limit`: after so many seconds, a write that does not finish is a problem."""
+    """The health of this node's disk and state. A write that has not completed after `stall_limit`
+    seconds counts as a problem."""
 
     def __init__(self, raft: Algorithm, disk: Disk, priority: int, stall_limit: float) -> None:
         self._raft = raft
@@ -42,21 +43,22 @@ class Health:
         self.save_began: float | None = None
         """When the current save began, in trio's seconds."""
         self.identity_save_began = math.inf
-        """The same for a peer's identity. Until that is saved, the log may get nothing to save."""
+        """When the current save of a peer's identity began. Until that save ends, the log may
+        receive nothing to save."""
         self.log_problem: str | None = None
         """Why the log cannot be written."""
         self.state_problem: str | None = None
         """Why the state machine cannot be written."""
         self.wrong_state: str | None = None
-        """Why this node's state cannot be trusted. Then it applies nothing and answers no
-        client."""
+        """Why this node's state cannot be trusted. While it is set, the node applies nothing and
+        serves no clients."""
         self._log_event = self._state_event = ""
         self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
         self.backoff = Backoff(raft, stall_limit)
         self.write_late_at = -math.inf
-        """When a write of this node was last seen to have expired, or to wait for too long."""
+        """When a write through this node was last found to have timed out or to be overdue."""
         self.writes_late_since = math.inf
-        """When that was first seen after the last write that succeeded."""
+        """When a late write was first found after the last successful write."""
         self.on_change: Callable[[], object] = bool
 
     def save_ended(self) -> None:
@@ -65,7 +67,8 @@ class Health:
         self.save_began = None
 
     def slow_saves(self, window: float) -> list[float]:
-        """The seconds that slow saves took in the last `window`, unless they were exceptions."""
+        """Return the durations of the slow saves in the last `window` seconds, or an empty list if
+        they were isolated outliers."""
         slow = [each for each in self._save_times(window) if each >= SLOW]
         return slow if len(slow) >= SLOW_SAVES or sum(slow) > self.stall_limit else []
 
@@ -101,7 +104,7 @@ class Health:
 
     @property
     def event(self) -> str:
-        """The journal's name for `problem`."""
+        """The journal's event name for `problem`."""
         return self._log_event if self.log_problem else self._state_event
 
     @property
@@ -111,7 +114,7 @@ class Health:
 
     @property
     def rank(self) -> int:
-        """How much this node should lead, compared with the others; 0 if it should not."""
+        """This node's effective leadership priority: 0 while it is drained or backing off."""
         return 0 if self._disk.standing.drained or self.backoff.is_active else self.priority
 
     @property
@@ -154,12 +157,12 @@ class Health:
             self.update()
 
     def trust_state(self) -> None:
-        """Call this when the wrong state has been replaced."""
+        """Resume normal operation after the diverged state has been replaced."""
         self.wrong_state = None
         self.update()
 
     def update(self) -> None:
-        """Tell the algorithm whether this node may lead."""
+        """Tell the algorithm whether this node is eligible for leadership."""
         may_stay = self._log_event == "disk-slow" and self._raft.state.role is LEADER
         can_save = self.log_problem is None or may_stay
         self._raft.set_may_lead(

@@ -1,8 +1,8 @@
-"""`Lag`: for how long this node has failed to apply what the cluster has committed.
+"""`Lag` measures how long this node has been unable to apply what the cluster has committed.
 
-Such a node may still reach the leader. Its waiters would then keep their places in a lock's queue
-without ever learning that it is their turn, and its watchers would hear nothing. On a leader, `Lag`
-also measures for how long it has failed to commit.
+A lagging node may still reach the leader. Its waiters would then keep their places in a lock's
+queue without ever learning that it is their turn, and its watchers would receive no events. On a
+leader, `Lag` also measures how long no entry has been committed.
 """
 
 from __future__ import annotations
@@ -14,13 +14,15 @@ from raftd.node.core import Core
 from raftd.raft.state import LEADER
 
 STUCK_TIMEOUTS = 3.5
-"""A node is stuck after so many of the longest election timeouts: about the shortest TTL."""
+"""A node is stuck after this many of the longest election timeouts: about the shortest TTL."""
 
 
 class Lag:
-    """It needs no known cause: a link that loses large messages stops a node as a full disk does.
-    Time in which the process did not run does not count, nor time without a leader, unless another
-    node is known to be ahead."""
+    """Detects lag whatever its cause: a link that drops large messages stops a node just as a full
+    disk does.
+
+    Time in which the process did not run does not count. Neither does time without a leader, unless
+    another node is known to be ahead."""
 
     def __init__(self, core: Core, applier: Applier) -> None:
         self._state = core.state
@@ -36,14 +38,15 @@ class Lag:
         self._others_applied = 0
         """The newest entry that another node is known to have applied."""
         self.seconds = 0.0
+        """How long this node has been behind; 0 if it is keeping up."""
         self._blocked_at = -1
-        """The commit index at the last look, if there were uncommitted entries."""
+        """The commit index at the last check, or -1 if there were no uncommitted entries."""
         self._blocked_s = 0.0
 
     @property
     def uncommitted_s(self) -> float:
-        """For how long this node has led without a commit although entries wait. Consecutive terms
-        add up."""
+        """How long this node has been the leader without committing its pending entries.
+        Consecutive terms add up."""
         return self._blocked_s if self._state.commit_index == self._blocked_at else 0.0
 
     @property
@@ -52,7 +55,7 @@ class Lag:
 
     @property
     def reason(self) -> str:
-        """A sentence for the clients of a node that is stuck."""
+        """The error message for the clients of a node that is stuck."""
         health = self._health
         cause = health.problem or health.wrong_state or "it is behind the leader"
         return f"{self._state.name} cannot apply changes ({cause}); ask another node"
@@ -62,7 +65,7 @@ class Lag:
             await self._got_stuck.park()
 
     async def until_behind(self) -> None:
-        """Wait for the next look that finds this node behind."""
+        """Wait for the next check that finds this node behind."""
         await self._still_behind.park()
 
     def saw_applied(self, index: int) -> None:

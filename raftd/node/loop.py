@@ -1,4 +1,4 @@
-"""The loop around the algorithm: does what its updates say, in the order of their fields.
+"""The loop around the algorithm: carries out each `Update`, in the order of its fields.
 
 All calls of the algorithm go through raftd.node.algorithm, which calls `Loop.act` at the end of the
 turn.
@@ -39,7 +39,7 @@ _LEVELS = {
 
 
 class Loop:
-    """Each of the other parts does one thing that an update asks for."""
+    """Passes each part of an update to the component that is responsible for it."""
 
     def __init__(
         self,
@@ -67,21 +67,22 @@ class Loop:
         self._contacts = contacts
         self._recorder = recorder
         self._view: tuple[object, ...] = ()
+        """Role, leader, term and log position at the last update, to detect changes."""
         self._defers = False
-        """Whether committed entries wait for the next update, which the end of a save brings."""
+        """Whether applying is deferred to the next update, which follows when the save ends."""
         self._deadline = math.inf
-        """When the algorithm wants to be called, in trio's seconds."""
+        """When the algorithm must be called next, in trio's seconds."""
         self._timer = Timer(bool)
         self._timer_at = self._timer_set = math.inf
         core.raft.act = self.act
 
     @property
     def is_late(self) -> bool:
-        """Whether the algorithm should have been called a noticeable time ago, and was not."""
+        """Whether the algorithm's deadline has passed by more than the stall limit."""
         return trio.current_time() - self._deadline > self._core.health.stall_limit
 
     def act(self) -> None:
-        """Do what the algorithm wants done now."""
+        """Take the algorithm's pending update and carry it out."""
         update = self._raft.take_update(details=log.isEnabledFor(logging.DEBUG))
         if update.notes:
             self._tell(update.notes)
@@ -111,7 +112,7 @@ class Loop:
         self._tell_changes()
 
     def _saved(self, update: Update) -> None:
-        """The update is durable."""
+        """Report that the update is durable, and send the messages that had to wait for that."""
         self._raft.persisted(update)
         self._forwarding.saved()
         self._send_after_save(update)
@@ -126,7 +127,9 @@ class Loop:
         self._timer = self._core.scheduler.at(time, self._timed_out)
 
     def _timed_out(self) -> None:
-        """Most deadlines are postponed before they come, so one timer is used for many."""
+        """Call the algorithm if its deadline has passed, and otherwise set the timer again.
+
+        Most deadlines are postponed before they are reached, so one timer serves many of them."""
         due = max(self._timer_at, self._timer_set)
         self._core.timings.loop_delay.observe(max(0.0, trio.current_time() - due))
         self._timer_at = math.inf
@@ -136,7 +139,7 @@ class Loop:
             self._wake_at(self._deadline)
 
     def _tell_changes(self) -> None:
-        """Wake up the parts and tasks that wait for a change."""
+        """Notify the components and tasks that wait for a change of role or for progress."""
         state = self._state
         if state.contradiction is not None:
             self._core.health.distrust_state(f"{state.contradiction}; {FORGOTTEN}")

@@ -1,7 +1,7 @@
-"""One running node: `Node` creates its parts, and passes calls on to them.
+"""One running node: `Node` creates its components and delegates calls to them.
 
-Each part gets the value from raftd.node.core. raftd.node.loop does what the algorithm wants, and
-uses the other parts for that.
+Each component receives the shared `Core` (raftd.node.core). raftd.node.loop carries out the
+algorithm's updates, using the other components.
 """
 
 from __future__ import annotations
@@ -82,7 +82,8 @@ log = logging.getLogger("raftd.raft")
 
 
 class Node:
-    """Any task may call its methods. They raise the exceptions in raftd.errors."""
+    """The interface of a running node. Any task may call its methods, which raise the exceptions
+    in raftd.errors."""
 
     def __init__(
         self,
@@ -99,9 +100,11 @@ class Node:
         warnings: Warnings = dict,
         keys: KeyStore | None = None,
     ) -> None:
-        """`addresses` of members are used until the members are changed for the first time. The
-        algorithm's events go to `state_trace`, if there is one. `warnings` returns those of
-        the network, for the status. `keys` must be loaded."""
+        """Create the components of the node.
+
+        `addresses` of members are used until the first membership change. The algorithm's events
+        go to `state_trace`, if given. `warnings` returns the network's warnings, for the status.
+        `keys` must already be loaded."""
         self.name = disk.identity.name
         self._network = network
         clock = Clock(wall_clock)
@@ -142,7 +145,7 @@ class Node:
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
         self.warnings = [warnings, self.keys.warnings]
-        """Parts that are built after the node add theirs."""
+        """Functions that return warnings. Components that are created later append their own."""
         examination = Examination(
             core,
             self.peers,
@@ -217,7 +220,7 @@ class Node:
 
     @property
     def is_responsive(self) -> bool:
-        """Whether the algorithm is called when it asked to be. Such a node renews sessions even if
+        """Whether the algorithm's timer fires on time. A responsive node renews sessions even if
         its disk hangs, so the watchdog must not restart it."""
         return not self._loop.is_late
 
@@ -262,17 +265,17 @@ class Node:
         reader: Reader = CLIENT,
         floor: Floor | None = None,
     ) -> Promise[bytes]:
-        """Ask the state machine. The answer is linearizable unless `stale`."""
+        """Query the state machine. The result is linearizable unless `stale` is set."""
         if (refusal := self._refusal(stale=stale)) is not None:
             return Promise.failed(refusal)
         return self.reads.read(query, stale=stale, timeout=timeout, reader=reader, floor=floor)
 
     def hurry(self) -> None:
-        """Clients wait for what this node applies, so the leader should send it without delay."""
+        """Ask the leader to send new entries without delay, because clients wait for them here."""
         self.reads.hurry()
 
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
-        """Why clients must ask another node; `None` if this one serves them."""
+        """Return the error that sends clients to another node, or None if this node serves them."""
         if (reason := self.core.health.wrong_state) is not None:
             return errors.Refused(
                 f"ask another node, because {reason}", code=errors.Code.UNAVAILABLE
@@ -288,23 +291,23 @@ class Node:
     # ---- administrators
 
     async def transfer_leadership(self, target: str | None, *, timeout: float) -> str:
-        """Hand leadership over. Returns the new leader's name."""
+        """Transfer leadership, and return the new leader's name."""
         return await self.leadership.transfer(target, timeout=timeout)
 
     async def change_members(
         self, change: Change, *, dry_run: bool, force: bool, timeout: float
     ) -> ChangeReport:
-        """Change the members. Returns what that means, and whether it was done."""
+        """Change the membership. The report describes the effect, and whether it was made."""
         if (refusal := self._refusal()) is not None:
             raise refusal
         return await self.members.change(change, dry_run=dry_run, force=force, timeout=timeout)
 
     async def drain(self, name: str | None, *, drained: bool, force: bool, timeout: float) -> str:
-        """Keep a member, by default this node, from leading, or let it lead again."""
+        """Drain or undrain a member, by default this node, and return its name."""
         return await self.leadership.drain(name, drained=drained, force=force, timeout=timeout)
 
     def shared_settings(self) -> shared.Values:
-        """This node's values of the settings that must be equal on all members."""
+        """Return this node's values of the settings that must be equal on all members."""
         return shared.of_node(self.core.settings)
 
     async def status(self, *, timeout: float) -> ClusterStatus:
@@ -336,15 +339,15 @@ class Node:
         return self.history.snapshots()
 
     def state(self, at: int | None) -> AbstractAsyncContextManager[SavedState]:
-        """The newest snapshot, or the state as it was after entry `at`."""
+        """Open the newest snapshot, or the state as it was after entry `at`."""
         return self.history.state(at)
 
     async def reseed(self) -> SnapshotInfo:
-        """Replace this node's state by the leader's."""
+        """Replace this node's state with a copy of the leader's."""
         return await self.reseeding.reseed()
 
     async def hand_over(self, timeout: float) -> None:
-        """If this node leads, let another one lead before this one stops."""
+        """Transfer leadership before a shutdown, if this node is the leader."""
         if self.core.state.role is not Role.LEADER:
             return
         try:

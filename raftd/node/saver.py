@@ -1,9 +1,9 @@
-"""Makes updates durable, in their order.
+"""Makes updates durable, in order.
 
-While one save is under way, the next updates gather, and one save takes them all: group commit. If
-the disk is full, the saver tries again until there is space. If a write fails, the node ends,
-because an fsync that has failed must never be repeated. If a write takes too long, the node gives
-up its leadership.
+Updates that arrive during a save are collected and written together by the next one (group commit).
+If the disk is full, the saver retries until there is space. If a write fails, the node exits,
+because a failed fsync must never be retried. If a write takes too long, the node gives up its
+leadership.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Saver:
     def _written(self, batch: Batch, written: Promise[None]) -> None:
         self._write_ended()
         try:
-            written.result()  # any other error than a full disk ends the node
+            written.result()  # any error other than a full disk terminates the node
         except DiskFull:
             self._scheduler.in_task(self._save_slowly, batch)
         else:
@@ -107,7 +107,7 @@ class Saver:
         return taken
 
     async def _save_slowly(self, batch: Batch) -> None:
-        """Do a save that has a snapshot to install, or that has found the disk full."""
+        """Save a batch that has a snapshot to install, or whose first attempt hit a full disk."""
         hard_state, entries = _combine(batch)
         snapshot = batch[0][0].snapshot_to_install
         if snapshot is not None:
@@ -148,7 +148,7 @@ class Saver:
 
 
 def _combine(batch: Batch) -> tuple[HardState | None, list[Entry]]:
-    """The last hard state, and all entries except those that later ones replace."""
+    """Return the last hard state, and all entries except those that later ones replace."""
     hard_state = None
     entries: list[Entry] = []
     for update, _ in batch:

@@ -1,4 +1,4 @@
-"""`open_data`: opens the disk and the state machine of a node, and makes them agree."""
+"""`open_data` opens a node's disk and state machine, and makes them consistent."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ log = logging.getLogger("raftd.storage")
 def open_data(
     open_disk: Callable[..., Disk], open_machine: Callable[[], Machine], on_failure: ExitStack
 ) -> tuple[Disk, Machine]:
-    """The state then includes the snapshot, and nothing that is missing in the log.
+    """Open the disk and the state machine, and restore the snapshot if the state is older.
 
-    `open_disk` is `Disk.open` with all arguments but `last_applied`. The machine is opened only
-    when the directory is locked. `on_failure` gets what must be closed if this raises.
+    Afterwards the state includes the snapshot, and nothing that is missing from the log.
+    `open_disk` is `Disk.open` with all arguments bound except `last_applied`. The machine is opened
+    only after the directory is locked. `on_failure` collects what must be closed if this raises.
     """
     machines: list[Machine] = []
 

@@ -1,21 +1,22 @@
-"""`Timings`: how long things have taken since the node started. Its parts fill it."""
+"""`Timings`: latency histograms since the node started. Its components record the values."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 
 BOUNDS = tuple(0.000125 * 2**power for power in range(18))
-"""Seconds, up to 16."""
+"""The upper bounds of the buckets in seconds, up to about 16."""
 
 
 class Histogram:
-    """prometheus_client's takes a lock for each value, and every node would have to import it."""
+    """A minimal histogram. The one in prometheus_client takes a lock for each value, and every
+    node would have to import that library."""
 
     __slots__ = ("counts", "sum")
 
     def __init__(self) -> None:
         self.counts = [0] * (len(BOUNDS) + 1)
-        """For each bound, the values up to it and above the one before; then the larger ones."""
+        """The number of values in each bucket (not cumulative), then of those above all bounds."""
         self.sum = 0.0
 
     def observe(self, seconds: float) -> None:

@@ -1,0 +1,1 @@
+"""Cluster administration: status, membership, leadership, and the leader's periodic work."""

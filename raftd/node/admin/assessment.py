@@ -1,8 +1,8 @@
-"""Assesses a change of the members: the quorums before and after it, and reasons to refuse it.
+"""Assesses a membership change: the quorums before and after it, and any reason to refuse it.
 
-The leader decides this from the answers that it got lately. If the change is `refused` but also
-`forcible`, an administrator may know better, for example that a host will be back soon. Safety does
-not depend on this: a change that cannot be committed only stops the cluster.
+The leader decides this from the responses that it has received recently. If the change is `refused`
+but also `forcible`, an administrator may know better, for example that a host will be back soon.
+Safety does not depend on this: a change that cannot be committed only stops the cluster.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from raftd.wire import address
 
 
 def assess(state: View, now: float, change: Change) -> ChangeReport:
-    """Return what the change means when new members have caught up. `state` must be the
+    """Return the effect of the change once new members have caught up. `state` must be the
     leader's."""
     members = state.configuration
     answers = _answers(state, now)
@@ -117,7 +117,7 @@ def _no_quorum_left(change: Change, after: QuorumReport) -> str:
 def _about_keys(
     change: Change, new: Configuration, answers: Callable[[str], bool]
 ) -> tuple[str, ...]:
-    """What it means that members with their own keys do not answer."""
+    """Return warnings about unresponsive members, in a cluster whose members have own keys."""
     silent = [name for name in new.joined if name in new.keys and not answers(name)]
     if isinstance(change, RemoveMember):
         return tuple(f"{name} trusts {change.name} until it has caught up" for name in silent)

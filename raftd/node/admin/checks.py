@@ -27,13 +27,13 @@ log = logging.getLogger("raftd.node")
 
 _TIMEOUT = 1.0
 _SOON = 0.1
-"""Seconds until the leader looks again whether all members answer."""
+"""Seconds until the leader checks again whether all members respond."""
 _DAY = 86_400.0
 
 
 class Checks:
-    """If this node leads, it asks the members every `check_interval` seconds, unless there is
-    nothing to do."""
+    """Polls the members every `check_interval` seconds while this node is the leader, unless there
+    is nothing to compare."""
 
     def __init__(self, core: Core, peers: Peers, status: Status) -> None:
         self._core = core
@@ -45,12 +45,14 @@ class Checks:
         self._peers = peers
         self._status = status
         self._said: tuple[int, ...] = ()
+        """The last disagreement that was logged: the check's index, then the hashes."""
         self._answering: set[str] = set()
-        """While a member is down, the others are asked for their level only if this changes."""
+        """The members that responded last time. While a member is down, the others are asked for
+        their level only when this set changes."""
         self._compared = 0
-        """the last check of the tables for which all members have reported their hash"""
+        """The last check of the tables for which all members have reported their hash."""
         self._differing: set[tuple[int, str]] = set()
-        """(check, node) for nodes that were told that their tables are wrong"""
+        """(check, node) for each node that was told that its tables have diverged."""
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -58,7 +60,7 @@ class Checks:
             await self._compare_states()
 
     async def _raise_level(self) -> None:
-        """Returns when the cluster uses all that this node supports."""
+        """Raise the cluster's feature level until it is the highest that this node supports."""
         core, state = self._core, self._state
         while context_of(self._machine).level < core.settings.feature_level:
             if state.role is not Role.LEADER:
@@ -74,7 +76,7 @@ class Checks:
                 await trio.sleep(_SOON)
 
     async def _offer(self) -> bool:
-        """Propose the highest common level, if it is new. Returns whether all members answered."""
+        """Propose the highest common level, if it is new. Returns whether all members responded."""
         answering = {name for name, each in self._state.progress.items() if each.answers}
         before, self._answering = self._answering, answering
         # A host that has not used its token does not count: it cannot join if it is older.
@@ -102,7 +104,8 @@ class Checks:
                 self._decide(context, reports)
 
     def _is_day_over(self, context: Context) -> bool:
-        """Whether the tables were last compared a day ago, or the clock was set back by a day."""
+        """Return whether a day has passed since the last comparison of the tables, or the clock was
+        set back by a day."""
         past = self._wall_clock() - context.tables.time_ms / 1000
         return context.level >= features.CHECKS and abs(past) >= _DAY
 
@@ -166,7 +169,7 @@ class Checks:
             self._raft.propose([payload], kind)
 
     async def _ask_all(self) -> dict[str, NodeReport]:
-        """Return the reports of this node and of all members that answer in time."""
+        """Return the reports of this node and of all members that respond in time."""
         state = self._state
         reports = {state.name: self._status.report()}
         reports.update(await poll(self._peers, state.peers, _TIMEOUT))

@@ -31,7 +31,8 @@ async def compare_clocks(core: Core, peers: Peers) -> None:
 
 
 def _needs_the_time(core: Core) -> bool:
-    """A node makes its first comparison as a candidate, in time for its first entry as leader."""
+    """Return whether this node must compare clocks. A node makes its first comparison as a
+    candidate, in time for its first entry as the leader."""
     role = core.state.role
     return role is LEADER or (role is not Role.FOLLOWER and core.clock.reached() is None)
 

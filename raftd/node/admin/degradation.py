@@ -1,4 +1,4 @@
-"""Replaces a leader that answers heartbeats, but makes little or no progress: `Degradation`.
+"""`Degradation` replaces a leader whose heartbeats succeed, but that makes little or no progress.
 
 A healthy cluster sends no messages for this. The leader becomes suspicious if it does not commit,
 if its disk is slow, or if a follower complains (raftd.node.peers.contacts). It then compares itself
@@ -39,13 +39,13 @@ SUSTAINED = 3
 MAX_PAUSE = 10
 """The longest time between two comparisons while a suspicion lasts."""
 ENTRY_COST_BYTES = 512
-"""In a backlog, each entry counts as so many more bytes, for the CPU time that it needs."""
+"""In a backlog, each entry counts as this many extra bytes, for the CPU time that it needs."""
 
 Reason = Literal["no-progress", "slow"]
 
 
 class _Suspicion(NamedTuple):
-    """When one source has first and last raised it, in trio's seconds."""
+    """When one source first and last reported this leader as slow, in trio's seconds."""
 
     first: float
     last: float
@@ -67,7 +67,7 @@ class Degradation:
         self._slow_index = 0
         """The commit index at that time. A successor must have applied it."""
         self._was_slow = False
-        """Whether the last comparison has found one."""
+        """Whether the last comparison found a much quicker voter."""
 
     def suspect(self, source: str) -> None:
         """Record that `source`, which is a follower or a local symptom, finds this leader slow."""
@@ -95,14 +95,16 @@ class Degradation:
             self._health.update()
 
     def _lost_leadership(self) -> None:
-        """A leader on a lossy link may lose its quorum before it has been slow for long."""
+        """Record the loss. A leader on a lossy link may lose its quorum before it has been slow for
+        long, so that case begins a back-off immediately."""
         if self._slow_since < math.inf:
             self._health.backoff.begin("it lost leadership while another voter was much quicker")
         else:
             self._health.backoff.lost_leadership()
 
     async def _watch_disk(self) -> None:
-        """This is a separate task, because a comparison can take several election timeouts."""
+        """Resign if the disk hangs. This is a separate task, because a speed comparison can take
+        several election timeouts."""
         while True:
             await self._next_check()
             if self._may_step_down and self._health.is_stalled:
@@ -147,7 +149,8 @@ class Degradation:
         }
 
     def _is_comparison_due(self) -> bool:
-        """While comparisons find no better voter, the pause between them doubles."""
+        """Return whether to compare the voters now. The interval doubles while comparisons find no
+        better voter."""
         if self._lag.uncommitted_s >= self._timeout:
             self.suspect("no commits")
         if self._has_slow_disk:
@@ -200,8 +203,10 @@ class Degradation:
             self._step_down(name, "slow", f"{cause}, and would take {_time(other)} with {name}")
 
     def _leave_if_stalled(self, found: Speeds) -> bool:
-        """The others must be a majority by themselves, because this node's longer log makes it
-        refuse them its vote. Returns whether it steps down."""
+        """Step down if nothing commits and another voter would do better. Returns whether it did.
+
+        The others must form a majority without this node, because its longer log makes it refuse
+        them its vote."""
         own, waited = self._state.name, self._lag.uncommitted_s
 
         def time_of(name: str) -> float:
@@ -236,7 +241,7 @@ class Degradation:
         return max(ranked)[-1] if ranked else None
 
     def _step_down(self, successor: str, reason: Reason, cause: str) -> None:
-        """If the transfer does not succeed in time, this node still stops leading."""
+        """Transfer leadership and back off. This node resigns even if the transfer times out."""
         with suppress(NotLeader, Busy, TransferRefused):
             self._core.raft.transfer_leadership(successor, reason, resign=True)
             about = events.fields(term=self._state.current_term, peer=successor)

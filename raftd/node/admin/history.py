@@ -1,4 +1,4 @@
-"""Snapshots for people, and earlier states, which are rebuilt from the snapshot and the log."""
+"""Provides snapshots on request, and rebuilds earlier states from the snapshot and the log."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class SavedState:
 
 
 class History:
-    """The newest snapshot, and earlier states. Only one of these is rebuilt at a time."""
+    """Opens the newest snapshot or an earlier state. Only one state is rebuilt at a time."""
 
     def __init__(self, core: Core, applier: Applier, snapshots: Snapshots) -> None:
         self._state = core.state

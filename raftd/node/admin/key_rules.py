@@ -1,4 +1,4 @@
-"""What the leader adds to a change of keys or tokens, and checks first: `stamped` and `refusal`.
+"""The leader's preparation of a change of keys or tokens: `stamped` and `refusal`.
 
 The algorithm cannot do this, because it has no clock and does not read certificates.
 """
@@ -16,14 +16,14 @@ from raftd.wire import address
 
 
 def token_of(change: Change) -> Token | None:
-    """The new token in a change, if it has one."""
+    """Return the new token in a change, or None if it has none."""
     if isinstance(change, AddMember | ReplaceMember | NewToken) and isinstance(change.token, Token):
         return change.token
     return None
 
 
 def stamped(change: Change, now_ms: int) -> Change:
-    """The change with the time that the leader has from most members' clocks."""
+    """Return the change with its timestamp set to `now_ms`, the majority's time."""
     if isinstance(change, UseToken):
         return replace(change, now_ms=now_ms)
     if (token := token_of(change)) is not None:
@@ -32,7 +32,7 @@ def stamped(change: Change, now_ms: int) -> Change:
 
 
 def refusal(members: Configuration, change: Change, store: KeyStore) -> str | None:
-    """Why members could not connect to each other after this change, or None."""
+    """Return why members could not connect to each other after this change, or None."""
     new: set[bytes] = set()
     match change:
         case RenewKeys(first=True):

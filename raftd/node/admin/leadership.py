@@ -1,14 +1,14 @@
-"""Decides which node should lead, by priorities and drained nodes.
+"""Chooses the preferred leader from priorities and drained nodes, and transfers leadership to it.
 
-Elections do not depend on priorities, so they stay quick and safe. From time to time the leader
-asks the voters for their status. It hands over to one with a higher priority that has caught up and
-has been running for a while. A node that is drained or has priority 0 stands for election only as a
-last resort, and hands over as soon as a willing voter has caught up. A drained node stays so, also
-after a restart, until it is undrained.
+Elections do not depend on priorities, so they stay quick and safe. The leader periodically polls
+the voters for their status. It transfers leadership to a voter with a higher priority that has
+caught up and has been running for a while. A node that is drained or has priority 0 campaigns only
+as a last resort, and transfers leadership as soon as an eligible voter has caught up. A node stays
+drained, even across restarts, until it is undrained.
 
-A leader that only half works hands over, too: if it cannot apply, or if the others answer its
-requests but cannot send theirs. Its heartbeats would keep them from electing another.
-degradation.py replaces a leader that is slow, and priorities never hand leadership to a slow node.
+A degraded leader also transfers leadership: if it cannot apply entries, or if the others respond to
+its requests but cannot send their own. Its heartbeats would keep them from electing another leader.
+degradation.py replaces a leader that is slow, and priorities never move leadership to a slow node.
 """
 
 from __future__ import annotations
@@ -47,11 +47,11 @@ log = logging.getLogger("raftd.node")
 ASK_TIMEOUT = 0.5
 """Seconds that the voters have to report their status before leadership goes to the best."""
 PERIOD = 10
-"""The leader compares priorities after so many of the longest election timeouts. A node with a
+"""The leader compares priorities after this many of the longest election timeouts. A node with a
 higher priority must have been running for as long."""
 SILENCE = 3
-"""A member cannot reach its leader if it has sent no request for so many of the longest election
-timeouts. raftd.node.peers.contacts sends at least one in each."""
+"""A member cannot reach its leader if it has sent no request for this many of the longest election
+timeouts. raftd.node.peers.contacts sends at least one per timeout."""
 
 Reason = Literal["priority", "stuck", "unreachable"]
 _REASONS: dict[Reason, str] = {
@@ -72,18 +72,19 @@ class Leadership:
         self._not_before = -math.inf
         """After a transfer has failed, the next one waits until then."""
         self._term, self._leads_since = 0, 0.0
-        """The last term that this node has led, and when that began."""
+        """The last term in which this node was the leader, and when that began."""
         self._calls_regularly: dict[str, bool] = {}
-        """By voter, whether its last report was from a release that does so."""
+        """For each voter, whether its last report came from a release that calls its leader
+        regularly."""
         self._pause = trio.CancelScope()
-        """Ends when it is time for the next look."""
+        """Cancel this to run the next check immediately."""
         self.drain_changed = trio.lowlevel.ParkingLot()
         """Wakes tasks when this node was drained or undrained."""
 
-    # ---- handing over
+    # ---- leadership transfers
 
     async def transfer(self, target: str | None, *, timeout: float) -> str:
-        """Hand leadership to `target`, or to the best voter. Returns the new leader's name.
+        """Transfer leadership to `target`, or to the best voter. Returns the new leader's name.
 
         Raises NoSuchMember, Refused, NoQuorum, OutcomeUnknown."""
         if target is not None and target not in self._state.configuration.members:
@@ -114,7 +115,7 @@ class Leadership:
         return TransferResponse(await transfers.hand_over(self._core, target, timeout))
 
     async def run(self) -> None:
-        """While this node leads, look for a better leader."""
+        """Look for a better leader whenever this node is the leader."""
         core, state = self._core, self._state
         compare_at = trio.current_time() + self._period
         while True:
@@ -141,7 +142,7 @@ class Leadership:
 
     @property
     def _interval(self) -> float:
-        """Seconds until the next look."""
+        """Seconds until the next check."""
         if self._state.role is not Role.LEADER:
             return math.inf
         settings = self._core.settings.raft
@@ -171,11 +172,12 @@ class Leadership:
 
     @property
     def _may_have_quiet_members(self) -> bool:
-        """Followers call their leader regularly only since release 0.3.0."""
+        """Whether some members may predate release 0.3.0, and so not call the leader regularly."""
         return context_of(self._core.machine).level < features.RELEASE_0_3
 
     async def _look(self, reason: Reason | None, committed: int) -> None:
-        """Hand over to the best voter that has applied the entry `committed`, if it is better."""
+        """Transfer leadership to the best voter that has applied the entry `committed`, if that
+        voter is a better leader than this node."""
         state, own_rank = self._state, self._core.health.rank
         matching = [
             name
@@ -209,7 +211,8 @@ class Leadership:
         return {name for name in found.reports if found.commit_time(name) <= limit}
 
     async def _hand_over_to(self, name: str, reason: Reason) -> None:
-        """A transfer stops writes for a moment, so the pause doubles after each that fails."""
+        """Transfer leadership. That briefly blocks writes, so each failure doubles the delay before
+        the next attempt."""
         own = self._state.name
         log.info("%s: handing leadership over", _REASONS[reason].format(own=own, other=name))
         try:
@@ -227,7 +230,7 @@ class Leadership:
     async def _ask_voters(
         self, timeout: float, among: Iterable[str] | None = None
     ) -> dict[str, NodeReport]:
-        """Return the reports of the voters that answer in time, and give the algorithm their
+        """Return the reports of the voters that respond in time, and give the algorithm their
         ranks."""
         state = self._state
         voters = filter(state.configuration.is_voter, state.peers if among is None else among)
@@ -240,8 +243,9 @@ class Leadership:
     # ---- drained nodes
 
     async def drain(self, name: str | None, *, drained: bool, force: bool, timeout: float) -> str:
-        """Keep a member, by default this node, from leading, or let it lead again. Returns its
-        name. Raises NoSuchMember, Refused, OutcomeUnknown."""
+        """Drain or undrain a member, by default this node, and return its name.
+
+        Raises NoSuchMember, Refused, OutcomeUnknown."""
         name = name or self._state.name
         request = DrainRequest(drained, force, int(timeout * 1000))
         if name == self._state.name:

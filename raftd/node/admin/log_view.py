@@ -1,4 +1,4 @@
-"""The log for people: `LogView` decodes entries, and `LogFollower` reports their changes."""
+"""Log inspection for `raftctl log`: `LogView` decodes entries, and `LogFollower` follows them."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ class LogView:
 class LogFollower:
     """Returns new entries, and entries again when their state changes or they are truncated.
 
-    There is no queue: a caller that asks rarely gets more at once, at most MAX_ENTRIES.
+    There is no queue: a caller that polls rarely gets larger batches, of at most MAX_ENTRIES.
     """
 
     def __init__(self, view: LogView, first: int | None, count: int) -> None:
@@ -137,7 +137,7 @@ class LogFollower:
         self._begun = False
         self._next = 0
         self._open: dict[int, LogEntry] = {}
-        """entries that were returned and are not applied yet"""
+        """Entries that were returned but are not applied yet, by index."""
 
     async def next(self) -> list[LogEntry]:
         """Wait until an entry is new or has a new state. Returns all such entries."""

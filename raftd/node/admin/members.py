@@ -1,7 +1,7 @@
-"""Changes the members: directly if this node leads, otherwise by asking the leader.
+"""Changes the membership: directly on the leader, and otherwise by a request to the leader.
 
-The answer comes when the change can no longer be lost. By then, a removal or demotion is complete.
-A new member is still a learner, and becomes a voter when it runs and has caught up.
+A call returns when the change can no longer be lost. By then, a removal or demotion is complete.
+A new member is still a learner, and becomes a voter when it is running and has caught up.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Members:
     async def change(
         self, change: Change, *, dry_run: bool, force: bool, timeout: float
     ) -> ChangeReport:
-        """Make the change, unless `dry_run` is set or it is refused. Returns what it means.
+        """Make the change, unless `dry_run` is set or it is refused, and return a report on it.
 
         Raises Refused (invalid names or addresses), NoQuorum, OutcomeUnknown, Busy. If the change
         would be unsafe, the report says so.
@@ -88,10 +88,10 @@ class Members:
     async def _change(
         self, change: Change, dry_run: bool, force: bool, deadline: float
     ) -> ChangeReport:
-        """Ask the leader what the change means, and then to make it.
+        """Ask the leader to assess the change, and then to make it.
 
-        If the second answer is lost, for example because the leader removes itself, this node's own
-        log shows whether the change was made."""
+        If the second response is lost, for example because the leader removes itself, this node's
+        own log shows whether the change was made."""
         try:
             report = await self._ask(change, True, force, deadline)
         except OutcomeUnknown as error:
@@ -121,7 +121,7 @@ class Members:
         complete. Returns the entry's index."""
         state = self._state
         if change == RemoveMember(state.name) and self._peers.trusted.roster is not None:
-            # The others lock this node out, so its log does not show the end.
+            # The others refuse this node from now on, so its log never shows the completed change.
             while not state.is_removed:  # noqa: ASYNC110 - a rare case, for a few seconds
                 await trio.sleep(RETRY_INTERVAL)
             return self._core.disk.standing.removed_at or state.commit_index
@@ -183,7 +183,7 @@ class Members:
         return self._done(report, change, index)
 
     def _assess(self, change: Change) -> ChangeReport:
-        """Raises Refused, Busy."""
+        """Return the report on the change, without making it. Raises Refused, Busy."""
         state = self._state
         if isinstance(change, AddMember | ReplaceMember):
             self._demand_address(state)
@@ -195,7 +195,7 @@ class Members:
         return report
 
     def _demand_address(self, state: View) -> None:
-        """Raises Refused if others cannot connect to this node. It may have been alone so far."""
+        """Raise Refused if others cannot connect to this node, as in a single-node cluster."""
         if not (self._core.settings.listens and state.configuration.addresses.get(state.name)):
             raise Refused(
                 f"{state.name} does not listen for other nodes: run `raftctl members set-address"
@@ -240,7 +240,7 @@ def _is_refused(report: ChangeReport, force: bool) -> bool:
 
 
 def _begins(change: Change, old: Configuration, index: int, new: Configuration) -> bool:
-    """Whether `new`, in the entry `index`, is the first step of this change from `old`."""
+    """Return whether `new`, in the entry `index`, is the first step of this change from `old`."""
     if old.is_joint:
         return False
     if (token := key_rules.token_of(change)) is not None:  # the leader has changed its time
@@ -252,7 +252,7 @@ def _begins(change: Change, old: Configuration, index: int, new: Configuration) 
 
 
 def _is_settled(state: View) -> bool:
-    """Whether the latest configuration is committed and not joint."""
+    """Return whether the latest configuration is committed and not joint."""
     latest, members = state.configurations[-1]
     return latest <= state.commit_index and not members.is_joint
 

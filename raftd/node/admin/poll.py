@@ -1,4 +1,4 @@
-"""Asks other members for their status, all at the same time."""
+"""Requests the status of other members, concurrently."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def poll(
     probe: tuple[str, ...] = (),
     is_enough: Callable[[Mapping[str, NodeReport]], bool] = lambda _: False,
 ) -> dict[str, NodeReport]:
-    """Return the reports of the members that answer within `timeout` seconds.
+    """Return the reports of the members that respond within `timeout` seconds.
 
     The others are not waited for once `is_enough` accepts the reports that have arrived.
     Half a round trip is subtracted from `time_ms`, so that the clocks can be compared.
@@ -55,5 +55,5 @@ async def poll(
 
 
 def _has_tables(report: bytes) -> bool:
-    """Only the first release's reports lack this field."""
+    """Return whether the report has the field `tables`, which only the first release omits."""
     return "tables" in msgspec.msgpack.decode(report, type=dict[str, msgspec.Raw])

@@ -18,19 +18,20 @@ class PeerReport(msgspec.Struct, frozen=True):
 
 
 class Vitals(msgspec.Struct, frozen=True):
-    """What a node adds to its report when somebody asks for the cluster's status."""
+    """What a node adds to its report when the cluster's status is requested."""
 
     findings: tuple[Finding, ...] = ()
     heard_ms: dict[str, int] = {}
-    """how long ago each member's last message arrived"""
+    """How long ago each member's last message arrived."""
     troubles: dict[str, str] = {}
-    """the members that it cannot connect to, and why"""
+    """The members that this node cannot connect to, and why."""
     limits: dict[str, str] = {}
-    """settings that should be the same on all members"""
+    """This node's values of the settings that should be equal on all members."""
     by_clock: tuple[Finding, ...] = ()
-    """findings that hold only if the members' clocks agree. 0.2.0 ignores this and the next."""
+    """Findings that are valid only if the members' clocks agree. 0.2.0 ignores this field and the
+    next."""
     next_entry_bytes: dict[str, int] = {}
-    """from a leader: the size of the first committed entry that each follower lacks"""
+    """On a leader, the size of the first committed entry that each follower lacks."""
 
 
 class NodeReport(msgspec.Struct, frozen=True):
@@ -42,7 +43,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     term: int
     leader: str | None
     leader_since_ms: int | None
-    """Unix time in milliseconds at which this node first saw the current leader"""
+    """The Unix time in milliseconds at which this node first saw the current leader."""
     first_index: int
     last_index: int
     commit_index: int
@@ -51,26 +52,26 @@ class NodeReport(msgspec.Struct, frozen=True):
     disk_used_bytes: int
     uptime_ms: int
     has_quorum: bool
-    """true if this node leads, a majority answered within the last election timeout, entries are
-    being committed, and the disk accepts writes"""
+    """Whether this node is the leader, a majority responded within the last election timeout,
+    entries are being committed, and the disk accepts writes."""
     problem: str | None = None
-    """why this node does not work: disk full, refused by its peers, ..."""
+    """Why this node does not work, for example a full disk or refusal by its peers."""
     peers: tuple[PeerReport, ...] = ()
-    """empty unless this node leads"""
+    """Empty unless this node is the leader."""
     supports: int = 0
-    """the feature level that this node could use (raftd.state_machine.features)"""
+    """The highest feature level that this node supports (raftd.state_machine.features)."""
     feature_level: int = 0
-    """the feature level that the cluster uses"""
+    """The feature level that the cluster uses."""
     check_index: int = 0
-    """the last check of the state that was applied"""
+    """The index of the last state check that was applied."""
     check_hash: int = 0
-    """the state's hash before that check"""
+    """The state's hash before that check."""
     tables: Tables = Tables()
-    """the last check of the tables, and their hash: see raftd.state_machine.state_hash"""
+    """The last check of the tables, and their hash: see raftd.state_machine.state_hash."""
     drained: bool = False
     priority: int = 1
     warning: str | None = None
-    """what an administrator should check, although the node works"""
+    """Something that an administrator should check, although the node works."""
     time_ms: int = 0
     """Unix milliseconds by this node's own clock when it was asked."""
     began_at: int = 1
@@ -91,28 +92,28 @@ class NodeReport(msgspec.Struct, frozen=True):
 
     @property
     def rank(self) -> int:
-        """How much this node should lead, compared with the others; 0 if it should not."""
+        """The effective leadership priority: 0 if the node is drained, backing off or unhealthy."""
         return 0 if self.drained or self.failures or self.problem is not None else self.priority
 
     def missing(self, match_index: int) -> int:
-        """How many entries a member lacks that has those up to `match_index`."""
+        """Return how many entries a member lacks if its log ends at `match_index`."""
         return max(0, self.last_index - max(match_index, self.began_at - 1))
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
-    """Everything that the asked node knows about one member."""
+    """Everything that the queried node knows about one member."""
 
     name: str
     address: str
     voter: bool
     role: str
-    """leader, follower, candidate, pre-candidate, learner, removed, or unknown if it does not
-    answer"""
+    """One of leader, follower, candidate, pre-candidate, learner and removed, or unknown if the
+    member does not respond."""
     reachable: bool
     last_contact_ms: int | None = None
     match_index: int | None = None
     behind: int | None = None
-    """how many entries are missing in this member's durable log"""
+    """How many entries are missing from this member's durable log."""
     term: int | None = None
     first_index: int | None = None
     last_index: int | None = None
@@ -124,21 +125,21 @@ class MemberStatus(msgspec.Struct, frozen=True):
     version: str | None = None
     problem: str | None = None
     membership: str = "voter"
-    """voter; learner; joining: a learner that becomes a voter when it has caught up; leaving: a
-    voter only until the current change of members is complete"""
+    """One of voter, learner, joining (a learner that becomes a voter when it has caught up) and
+    leaving (a voter only until the current membership change is complete)."""
     drained: bool | None = None
     priority: int | None = None
     clock_ms: int | None = None
-    """how far its clock is ahead of that of the node that was asked"""
+    """How far the member's clock is ahead of the queried node's."""
     warnings: tuple[str, ...] = ()
-    """what an administrator should check, although the member works"""
+    """What an administrator should check, although the member works."""
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
-    """Whether the cluster accepts writes, who leads it, and which failures it survives."""
+    """Whether the cluster accepts writes, which node is the leader, and its failure tolerance."""
 
     node: str
-    """the node that was asked"""
+    """The node that was queried."""
     cluster_id: str
     role: str
     term: int
@@ -146,22 +147,22 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     leader_since_ms: int | None
     writable: bool
     reason: str | None
-    """why the cluster accepts no writes"""
+    """Why the cluster does not accept writes."""
     voters: int
     quorum: int
     failures_tolerated: int
-    """how many more voters may fail before the cluster stops; 0 if it accepts no writes"""
+    """How many more voters may fail before the cluster stops; 0 if it accepts no writes."""
     must_not_stop: tuple[str, ...]
-    """members without which there is no quorum"""
+    """The members without which there would be no quorum."""
     members: tuple[MemberStatus, ...]
     joint: bool = False
-    """a change of the voters is under way, so two majorities are needed"""
+    """Whether a change of voters is in progress, so that two majorities are needed."""
     removed: bool = False
-    """the asked node is no longer a member"""
+    """Whether the queried node is no longer a member."""
     findings: tuple[Finding, ...] = ()
-    """the worst come first"""
+    """The most severe findings come first."""
     grace_ms: int = 0
-    """by how much a restart or a change of voters could delay a failover that began now"""
+    """How much a restart or a change of voters could delay a failover that began now."""
 
     @property
     def responding(self) -> set[str]:
@@ -169,51 +170,52 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
 
 class QuorumReport(msgspec.Struct, frozen=True):
-    """The voters before or after a change of the members."""
+    """The voters before or after a membership change."""
 
     voters: tuple[str, ...]
     learners: tuple[str, ...]
     quorum: int
     tolerates: int
-    """how many voters may fail if all of them work now"""
+    """How many voters may fail, assuming that all of them work."""
     answering: tuple[str, ...]
-    """the voters that work now, or would after the change"""
+    """The voters that respond now, or would after the change."""
     may_fail: int
-    """how many of the answering voters may fail"""
+    """How many of the responding voters may fail."""
 
 
 class ChangeReport(msgspec.Struct, frozen=True):
-    """What a change of the members means, and whether it was made."""
+    """The effect of a membership change, and whether it was made."""
 
     before: QuorumReport
     after: QuorumReport
     refused: str | None = None
-    """why the change was not made; if `forcible`, an administrator may force it"""
+    """Why the change was not made. If `forcible` is set, an administrator can force it."""
     forcible: bool = False
     warnings: tuple[str, ...] = ()
     index: int | None = None
-    """the index of the entry that began the change, or None if nothing was changed"""
+    """The index of the entry that began the change, or None if nothing was changed."""
     join: str = ""
-    """`join` for the new host's configuration file, if there is a new host"""
+    """The value of `join` for the new host's configuration file, if there is a new host."""
     addresses: dict[str, str] = {}
-    """the members' addresses now"""
+    """The members' current addresses."""
     already: bool = False
-    """refused because the members are already as requested"""
+    """Whether the change was refused because the membership is already as requested."""
 
 
 class LogEntry(msgspec.Struct, frozen=True):
-    """One entry for people. `state` is uncommitted, committed, applied or truncated."""
+    """One entry, decoded for display. `state` is uncommitted, committed, applied or truncated."""
 
     index: int
     term: int
     time_ms: int
     kind: str
-    """no-op, command, configuration"""
+    """One of no-op, command, configuration, features and check."""
     uid: int | None
     node: str | None
     what: str
+    """A description of the entry's content."""
     size: int
-    """bytes of the encoded record"""
+    """The size of the encoded record, in bytes."""
     state: str
 
 

@@ -1,7 +1,7 @@
-"""Replaces the wrong state of a node by the leader's, which is copied in pieces.
+"""Replaces a node's diverged state with the leader's, which is copied in chunks.
 
-Term, vote and log stay, because they are right, and others rely on them. Only the state machine's
-data is replaced.
+The term, vote and log are kept, because they are correct and other nodes rely on them. Only the
+state machine's data is replaced.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class Reseeding:
             )
 
     async def _restore(self, metadata: SnapshotMetadata) -> None:
-        """Replace the state by the adopted snapshot. Raises Refused."""
+        """Replace the state with the adopted snapshot. Raises Refused."""
         state = self._state
         self._raft.snapshot_taken(metadata, state.log.base_index)
         file = self._disk.snapshot_file
@@ -123,7 +123,7 @@ class Reseeding:
         )
 
     async def _ask(self, leader: str, request: FetchRequest, timeout: float) -> FetchResponse:
-        """Ask for one piece, several times if necessary. Raises Refused."""
+        """Request one chunk, with retries. Raises Refused."""
         reason = ""
         for _ in range(5):
             try:
@@ -144,7 +144,7 @@ class Reseeding:
             raise Refused(f"this node has not heard in time that entry {index} is committed")
 
     def handle_fetch(self, request: FetchRequest) -> Promise[FetchResponse]:
-        """Send a piece of this node's state to a member, on the leader."""
+        """Send a chunk of this node's state to a member, on the leader."""
         return attempt(self._core, self._serve, request)
 
     async def _serve(self, request: FetchRequest) -> FetchResponse:
@@ -170,7 +170,7 @@ class Reseeding:
         log.info("sending the state to a member that asked for it")
 
     async def _give(self, request: FetchRequest) -> FetchResponse:
-        """Return one piece of the snapshot. Raises Refused, OSError."""
+        """Return one chunk of the snapshot. Raises Refused, OSError."""
         reader = self._reader
         if reader is None or request.checksum not in {"", reader.metadata.checksum}:
             raise Refused("another node is copying the state now; try again later")
@@ -192,8 +192,8 @@ class Reseeding:
         )
 
     async def _take_newer(self) -> None:
-        """Take a snapshot that is newer than any of the other node's. Those are wrong, and only a
-        newer one can replace them. Raises SnapshotFailed."""
+        """Take a snapshot that is newer than any on the reseeding node. That node's snapshots may
+        have diverged, and only a newer one can replace them. Raises SnapshotFailed."""
         try:
             index, _ = self._raft.propose([b""], EntryType.NO_OP)
         except (NotLeader, Busy) as error:

@@ -85,7 +85,7 @@ class Speeds:
     ) -> None:
         self._members = members
         self.reports = reports
-        """Of the other voters that have answered."""
+        """The reports of the other voters that have responded."""
         self._links_ms = links_ms
         self._saves = saves
         self._limit = limit

@@ -1,4 +1,4 @@
-"""Reports the status of this node (`report`), and of the cluster after asking all (`cluster`)."""
+"""Reports the status of this node (`report`), and polls all members for that of the `cluster`."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Status:
             await self._core.roles_changed.park()
 
     def handle_report(self, request: ReportRequest) -> Promise[ReportResponse]:
-        """Answer another node that asks for this one's status."""
+        """Respond to another node's request for this node's status."""
         if request.vitals:
             return self._core.scheduler.in_task(self._answer_with_vitals)
         if request.probe:
@@ -161,7 +161,7 @@ class Status:
         return None
 
     async def cluster(self, *, timeout: float) -> ClusterStatus:
-        """Ask all other members, for at most `timeout` seconds, and combine the answers."""
+        """Poll all other members, for at most `timeout` seconds, and combine their reports."""
         state = self._state
         asked_ms, deadline = self._now_ms(), trio.current_time() + timeout
         self._write_test.start()

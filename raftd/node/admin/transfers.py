@@ -1,4 +1,4 @@
-"""Hands leadership over to another node. The current leader calls this."""
+"""Transfers leadership to another node. These functions run on the current leader."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftd.raft.state import Role
 async def hand_over(
     core: Core, target: str | None, timeout: float, reason: str = "transfer"
 ) -> str:
-    """Hand leadership to `target`, or to the member that is best prepared. Returns the new leader's
+    """Transfer leadership to `target`, or to the best-prepared member, and return the new leader's
     name. Raises Refused, OutcomeUnknown."""
     state = core.state
     if target == state.name:
@@ -35,7 +35,7 @@ async def hand_over(
 
 
 async def handed_over(core: Core, timeout: float) -> None:
-    """If this node leads, wait until another one does."""
+    """Wait until another node is the leader, for at most `timeout` seconds."""
     with trio.move_on_after(timeout):
         while core.state.role is Role.LEADER:
             await core.roles_changed.park()

@@ -1,7 +1,8 @@
-"""The leader's part in the history of keys: it proposes to forget what is too old, or too much.
+"""Trims the key history: the leader proposes to delete versions beyond the age or size limit.
 
-The command is in the log, so all nodes forget the same. Each one forgets little, and pauses between
-them leave time for clients. The pauses shrink if the history grows faster than it is trimmed.
+The command is in the log, so all nodes delete the same versions. Each command deletes only a few,
+and pauses between commands leave time for clients. The pauses shrink if the history grows faster
+than it is trimmed.
 """
 
 from __future__ import annotations
@@ -24,26 +25,26 @@ from raftd.state_machine.kv.commands import Trim, encode
 from raftd.state_machine.kv.queries import Extent, Span, decode_answer
 
 LOOK_INTERVAL = 1.0
-"""Seconds between two looks at how much history there is."""
+"""Seconds between two measurements of the history's size."""
 STEP_EVENTS = 500
-"""How many events one command forgets, about."""
+"""The approximate number of events that one command deletes."""
 STEP_INTERVAL = 0.025
 """Seconds from one command to the next, unless trimming is behind."""
 SLACK = 0.25
-"""By this fraction the history may exceed its largest size before commands follow without a pause.
-Beyond that, each takes several steps."""
+"""The fraction by which the history may exceed its maximum size before commands follow each other
+without a pause. Beyond that, each command takes several steps."""
 _MOST_STEPS = 8
 RECENT_MS = 300_000
 RECENT_FACTOR = 4
-"""Recent history may have so many times the allowed size. Otherwise a burst of large writes would
-end the watches and paged reads that are under way."""
+"""Recent history may be this many times the allowed size. Otherwise a burst of large writes would
+abort the watches and paged reads that are in progress."""
 _STEPS = 32
-"""It forgets at most this part of the allowed size, and of the allowed time."""
+"""One step deletes at most 1/_STEPS of the allowed size and of the allowed age."""
 _TIMEOUT = 5.0
 
 
 class Trimming:
-    """On whichever node leads. `_extents` are parts of the history, the oldest first."""
+    """Trims the history while this node is the leader."""
 
     def __init__(self, core: Core, reads: Reads, writes: Writes) -> None:
         settings = core.settings
@@ -56,16 +57,17 @@ class Trimming:
         self._longest_ms = int(settings.history_age * 1000)
         self._step = STEP_EVENTS, self._most_bytes // _STEPS, self._longest_ms // _STEPS
         self._extents: deque[Extent] = deque()
+        """The history, divided into parts of one step each, oldest first."""
         self._bytes = 0
-        """Of all of them."""
+        """The total size of `_extents`."""
         self._seen = -1
-        """What was applied at the last look."""
+        """The applied index at the last measurement."""
 
     async def run(self) -> None:
         while True:
             await trio.sleep(LOOK_INTERVAL)
             if self._state.role is Role.LEADER:
-                with suppress(CallFailed):  # the next look tries again
+                with suppress(CallFailed):  # the next check retries
                     await self._look()
             elif self._extents:
                 self._extents.clear()
@@ -87,7 +89,7 @@ class Trimming:
             await trio.sleep(max(0.0, began + STEP_INTERVAL * (1 - behind) - trio.current_time()))
 
     async def _measure(self) -> None:
-        """Look at what is new. The last part may have grown."""
+        """Add new history to `_extents`. The last extent is measured again: it may have grown."""
         if self._extents:
             self._bytes -= self._extents.pop().bytes
         while True:
@@ -101,8 +103,8 @@ class Trimming:
             self._bytes += extent.bytes
 
     def _due(self) -> Iterator[int]:
-        """The revisions up to which the history has to be trimmed, step by step. An age counts only
-        as far as a majority's clocks agree."""
+        """Yield the revisions up to which the history must be trimmed, one for each step. An age
+        counts only as far as a majority's clocks agree on it."""
         left = self._bytes
         now, reached = self._clock.now(), self._clock.reached()
         for extent in self._extents:

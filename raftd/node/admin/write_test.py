@@ -1,7 +1,7 @@
-"""`WriteTest` finds out for a status whether this node's writes still fail.
+"""`WriteTest` checks, for a status request, whether writes through this node still fail.
 
-Failed writes say nothing about the present, because their clients may have given up. A status
-then makes a write of its own, which changes no key. A node whose writes succeed makes none.
+Earlier failures say nothing about the present, because their clients may have given up. A status
+request therefore makes a test write, which changes no key. It makes none while writes succeed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftd.node.requests.writes import Writes
 from raftd.state_machine.kv.commands import Delete, encode
 
 OUTAGE_S = 5.0
-"""A status reports that this node cannot write after so many seconds without progress."""
+"""The status reports that this node cannot write after this many seconds without progress."""
 _KEY = b"raftd/write-test"
 
 

@@ -1,6 +1,6 @@
 """Applies committed entries to the state machine, in order: `Applier.advance`.
 
-`Applier.on_applied` tells others the results. Short batches are applied in the event loop, because
+`Applier.on_applied` reports the results. Short batches are applied in the event loop, because
 starting a thread would take longer. Others, and commands that turn out to be slow, are applied in
 a thread.
 """
@@ -37,15 +37,15 @@ T = TypeVar("T")
 _FEATURES = EntryType.FEATURES
 BATCH_BYTES = 256 << 10
 MAX_IN_PLACE = 256
-"""Entries that are applied in the event loop: a millisecond or two."""
+"""The most entries that are applied in the event loop at a time: a millisecond or two of work."""
 FLUSH_INTERVAL = 0.1
-"""The least seconds between two flushes of the state, unless a reader needs one."""
+"""The minimum seconds between two flushes of the state, unless a reader needs one."""
 RETRY_INTERVAL = 1.0
 """Seconds between two attempts while the disk is full."""
 
 
 class Applier:
-    """Only this class calls the state machine's `apply` and `restore`."""
+    """Applies entries. Only this class calls the state machine's `apply` and `restore`."""
 
     def __init__(self, core: Core, upkeep: Upkeep) -> None:
         self._core = core
@@ -58,18 +58,19 @@ class Applier:
         self._pace = Pace(core.machine)
         self._target = self.applied_index = core.machine.last_applied
         self.restores = 0
-        """How often the state was replaced by a snapshot, or that was begun."""
+        """The number of attempts to restore a snapshot, including unfinished ones."""
         self._works = False
         """Whether a task is applying entries."""
         self._from_disk: list[Entry] = []
-        """The committed entries that this task read last. To apply them may take many steps."""
+        """The committed entries last read from disk. Applying them can take many steps."""
         self._snapshot_index = 0
-        """A snapshot up to here is replacing the state. Until it has, nothing is applied."""
+        """The index of a snapshot that is replacing the state. Nothing is applied until it has."""
         self.on_applied: list[Callable[[Sequence[Entry], Sequence[bytes]], None]] = []
         """Called with entries that were applied, and with their results."""
         self.on_skipped: list[Callable[[], None]] = []
         """Called when a snapshot has replaced entries that were not applied here."""
         self._readers: list[tuple[int, int, Promise[None]]] = []
+        """A heap of (index, sequence number, promise) for the callers of `when_applied`."""
         self._reader_count = 0
         self._flushes = False
         self.has_sessions = False
@@ -78,7 +79,7 @@ class Applier:
         self._tell_level()
 
     def advance(self, commit_index: int) -> None:
-        """Entries up to this index are committed, and saved here: apply them."""
+        """Apply the entries up to `commit_index`, which are committed and saved on this node."""
         if commit_index > self._target:
             self._target = commit_index
             if not self._apply_at_once():
@@ -94,7 +95,7 @@ class Applier:
         return self._health.state_problem is None and self._health.is_quick
 
     def _apply_at_once(self) -> bool:
-        """Apply everything here and now, if that is little work. Returns whether it was done."""
+        """Apply all pending entries in the event loop, if that is cheap. Returns whether it did."""
         count = self._target - self.applied_index
         if count > MAX_IN_PLACE or self._health.wrong_state or not self.may_use_machine:
             return False
@@ -104,12 +105,12 @@ class Applier:
         try:
             results = self._pace.apply(entries[:count])
         except (OSError, Diverged, features.NotSupported):
-            return False  # the task tries again, and knows what to do about it
+            return False  # the task retries, and handles the error
         self._applied(entries[: len(results)], results)
         return len(results) == count
 
     def when_applied(self, index: int) -> Promise[None]:
-        """Done when the entry `index` has been applied."""
+        """Return a promise that resolves when the entry `index` has been applied."""
         if index <= self.applied_index:
             return Promise.done(None)
         promise: Promise[None] = Promise()
@@ -124,11 +125,11 @@ class Applier:
         return self.applied_index < self._snapshot_index
 
     def expect_snapshot(self, index: int) -> None:
-        """A snapshot up to `index` will replace the state: apply nothing until `restore`."""
+        """Stop applying until `restore` has replaced the state with a snapshot up to `index`."""
         self._snapshot_index = index
 
     async def restore(self, path: Path, index: int) -> None:
-        """Replace the state by the snapshot at `path`. If that fails with DiskFull, nothing has
+        """Replace the state with the snapshot at `path`. If that fails with DiskFull, nothing has
         changed. Raises DiskFull, DirectoryDamaged, StorageFailed."""
         async with self._core.machine_lock:
             await self._in_thread(restoring.raise_format, self._core.disk, self._machine, path)
@@ -246,7 +247,7 @@ class Applier:
         return await self._in_thread(apply_entries, self._machine, entries)
 
     def _apply_level(self, entry: Entry) -> list[bytes]:
-        """A new level changes the format of the state, which may take long."""
+        """Apply an entry that raises the feature level. Converting the state can take long."""
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
         return apply_entries(self._machine, [entry])
 

@@ -6,15 +6,15 @@ from raftd.scheduler.promise import Promise
 
 
 class Proposal(Promise[bytes]):
-    """Fails with NoQuorum if the command was certainly not done, and with OutcomeUnknown if nobody
-    can say. raftd.errors has the other errors."""
+    """A pending write. It fails with NoQuorum if the command was certainly not applied, and with
+    OutcomeUnknown if that cannot be determined. raftd.errors has the other errors."""
 
     __slots__ = ("began", "bytes_before", "deadline", "id", "payload")
 
     def __init__(
         self, id_: bytes, payload: bytes, began: float, timeout: float, bytes_before: int
     ) -> None:
-        """`began` is in trio's seconds. `bytes_before`: of all earlier proposals together."""
+        """`began` is in trio's seconds. `bytes_before` is the size of all earlier proposals."""
         super().__init__()
         self.id = id_
         self.payload = payload

@@ -1,6 +1,6 @@
 """Checks a snapshot, and restores the state machine from it: `check` and `restore`.
 
-A state machine raises OSError and ValueError. These functions raise what that means for the node.
+A state machine raises OSError and ValueError. These functions translate them into storage errors.
 """
 
 from __future__ import annotations
@@ -15,12 +15,13 @@ from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, SnapshotRejecte
 
 FULL = (ENOSPC, EDQUOT)
 PASSING = (*FULL, EBUSY, *OUT_OF_FILES)
-"""errors of the state machine after which another attempt may succeed"""
+"""The state machine's temporary errors, after which a retry may succeed."""
 
 
 def check(machine: StateMachine, path: Path, index: int) -> None:
-    """Raises SnapshotRejected unless the file has the state after entry `index`, and OSError if it
-    cannot be read."""
+    """Verify that the file contains the state after entry `index`.
+
+    Raises SnapshotRejected if it does not, and OSError if it cannot be read."""
     try:
         found = machine.verify(path)
     except ValueError as error:
@@ -37,7 +38,7 @@ def raise_format(disk: Disk, machine: StateMachine, path: Path) -> None:
 
 
 def restore(machine: StateMachine, path: Path, index: int) -> None:
-    """Replace the state by the node's own snapshot at `path`, which ends at `index`.
+    """Replace the state with the node's own snapshot at `path`, which ends at `index`.
 
     Raises DiskFull, DirectoryDamaged, StorageFailed.
     """

@@ -26,16 +26,16 @@ LOOK_INTERVAL = 0.1
 RETRY_INTERVAL = 30.0
 """Seconds until the next attempt after a snapshot has failed."""
 _PAUSE = 1.0
-"""Seconds until the leader must send again what could not be stored or used."""
+"""Seconds to wait before the leader is asked to resend a chunk that could not be stored or used."""
 _PATIENCE = 8
-"""The log may become so many times as long while a follower receives the current snapshot."""
+"""The factor by which the log may exceed its limit while a follower is receiving a snapshot."""
 
 log = logging.getLogger("raftd.node")
 
 
 class SnapshotFailed(Exception):
-    """There is no space, or the state cannot be read. Nothing has changed. If the disk has failed,
-    the node ends, too."""
+    """A snapshot could not be taken or adopted, for example for lack of space. Nothing has changed.
+    If the disk has failed, the node also exits."""
 
 
 class Snapshots:
@@ -58,19 +58,21 @@ class Snapshots:
         self._log_bytes = core.settings.snapshot_log_bytes
         self._tail_bytes = core.settings.log_tail_bytes
         self.taking = trio.Lock()
-        """Only its holder may replace the newest snapshot."""
+        """Must be held to replace the newest snapshot."""
         self._kept_bytes = 0
         """The size of the log after the last snapshot."""
         self._received = Received(core.disk, partial(restoring.check, core.machine))
         self._writing = trio.Lock()
-        """Only its holder may write or discard received snapshots."""
+        """Must be held to write or discard received snapshots."""
         self._to_install: list[SnapshotMetadata] = []
-        """There may be several: the next one can be complete while one is being installed."""
+        """Received snapshots that await installation. The next one can be complete while one is
+        being installed."""
 
     # ---- taken here
 
     async def run(self) -> None:
-        """Take snapshots as the log grows. The first one sets this node's turn."""
+        """Take snapshots as the log grows. The first one is taken early by this node's `phase`, so
+        that the members do not take theirs at the same time."""
         while True:
             await self._core.progressed.park()
             await trio.sleep(LOOK_INTERVAL)
@@ -86,8 +88,8 @@ class Snapshots:
                 self._kept_bytes = self._disk.used_bytes
 
     def _is_sending(self) -> bool:
-        """Whether a follower that answers is receiving the current snapshot. If a new one replaces
-        it, the follower must start again."""
+        """Return whether a responsive follower is receiving the current snapshot. If a new snapshot
+        replaces it, the follower must start again."""
         return any(
             each.mode is Mode.SNAPSHOT and each.answers for each in self._state.progress.values()
         )
@@ -117,7 +119,7 @@ class Snapshots:
             self._fail(error)
 
     def _fail(self, error: StorageFailed | StateLost | NotSupported) -> NoReturn:
-        """End the node, and tell whoever asked for the snapshot."""
+        """Terminate the node, and raise SnapshotFailed for the caller."""
         self._core.scheduler.fail(error)
         raise SnapshotFailed(str(error)) from error
 
@@ -181,7 +183,7 @@ class Snapshots:
 
     async def write_chunk(self, request: InstallSnapshotRequest) -> int:
         """Store a chunk. Returns how many bytes of the snapshot have arrived, 0 if it is
-        damaged."""
+        corrupt."""
         snapshot = SnapshotMetadata(
             request.last_included_index,
             request.last_included_term,
@@ -213,7 +215,7 @@ class Snapshots:
             await self._in_thread(self._received.discard_others, wanted)
 
     async def install(self, metadata: SnapshotMetadata) -> None:
-        """Replace log and state by a received snapshot. After DiskFull, call it again."""
+        """Replace the log and state with a received snapshot. After DiskFull, call it again."""
         await self._in_thread(self._received.install, metadata)
         snapshot_file = self._disk.snapshot_file
         assert snapshot_file is not None

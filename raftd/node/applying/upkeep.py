@@ -1,4 +1,4 @@
-"""What the state needs besides new entries: checkpoints, a search for damage, and a daily hash."""
+"""Background maintenance of the state: checkpoints, an integrity check, and a daily hash."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ class Upkeep:
         self._hash: tuple[int, Callable[[], int]]
 
     async def run(self) -> None:
-        """Until cancelled. Raises StateLost if the state is damaged or cannot be synced."""
+        """Run until cancelled. Raises StateLost if the state is corrupt or cannot be synced."""
         try:
             async with trio.open_nursery() as nursery:
                 for work in (self._check, self._take_checkpoints, self._hash_tables):
                     nursery.start_soon(work)
         finally:
-            self._machine.interrupt()  # otherwise the end of the node would wait for a thread
+            self._machine.interrupt()  # otherwise the node's shutdown would wait for a thread
 
     async def _check(self) -> None:
         """Check the whole state once, because a start reads only a few pages."""
@@ -59,7 +59,8 @@ class Upkeep:
             await self._in_thread(self._machine.checkpoint, True)
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """Called before anything else is applied: an entry may ask for a hash of this state."""
+        """Start hashing the tables if the first of these entries requests it. This must be called
+        before any further entry is applied."""
         if not state_hash.marks_tables(entries[0]):
             return
         try:
@@ -87,7 +88,8 @@ class Upkeep:
                 await self._in_thread(self._machine.keep, state_hash.encode(context))
 
     async def _try(self, failed: str, work: Callable[..., Awaitable[None]], *args: object) -> bool:
-        """Returns whether the work was done. If not, the disk was full, or the node is ending."""
+        """Run `work`, and return whether it succeeded. A temporary error, such as a full disk or
+        the node's shutdown, is logged with the prefix `failed`."""
         try:
             await work(*args)
         except OSError as error:

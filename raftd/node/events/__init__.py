@@ -1,4 +1,4 @@
-"""What each node remembers of elections, restarts and its disk, for `raftctl explain`.
+"""Each node's record of elections, restarts and disk problems, for `raftctl explain`.
 
-A node records only what it has seen itself. raftctl.explain draws the conclusions from all records.
+A node records only what it has observed itself. raftctl.explain draws conclusions from all records.
 """

@@ -1,11 +1,11 @@
-"""`Event`: one thing that a node has seen. io.raftd.Node.varlink explains the kinds and fields."""
+"""`Event`: one observation of a node. io.raftd.Node.varlink documents the kinds and fields."""
 
 from __future__ import annotations
 
 import msgspec
 
 MAX_EVENTS = 1024
-"""A node keeps so many. An election takes three."""
+"""The number of events that a node keeps. An election produces three."""
 
 
 class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

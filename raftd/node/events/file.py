@@ -7,8 +7,8 @@
     13      2     length
     15      ...   event     msgpack, then zeros
 
-Slots that are not valid are skipped, so damage loses only their events, and a recovered or restored
-node ignores those of the old cluster. The space is reserved, so that a full disk can be recorded.
+Invalid slots are skipped, so corruption loses only their events, and a recovered or restored node
+ignores those of the old cluster. The space is preallocated, so that a full disk can be recorded.
 Nothing depends on the file, and it may be deleted.
 """
 
@@ -35,14 +35,14 @@ Numbered = tuple[int, Event]
 
 
 class EventFile:
-    """Its methods block, and raise OSError."""
+    """Reads and writes the event file. All methods block, and may raise OSError."""
 
     def __init__(self, path: Path, owner: bytes) -> None:
         self.path = path
         self._seed = crc32(owner)
 
     def read(self) -> list[Numbered]:
-        """The valid events, oldest first."""
+        """Return the valid events, oldest first."""
         found = {}
         with suppress(FileNotFoundError), self.path.open("rb") as file:
             for _ in range(MAX_EVENTS):
@@ -57,7 +57,7 @@ class EventFile:
         return sorted(found.items())
 
     def write(self, events: Iterable[Numbered]) -> None:
-        """Durable on return."""
+        """Write the events into their slots. They are durable when this returns."""
         handle = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_DSYNC, 0o600)
         try:
             if os.fstat(handle).st_size < FILE_BYTES:
@@ -74,7 +74,7 @@ class EventFile:
 
 
 def _fitted(event: Event) -> bytes:
-    """Shorten the text until the event fits. Without text and list, it always does."""
+    """Encode the event, shortened to fit a slot. Without `text` and `silent`, it always fits."""
     while len(body := msgspec.msgpack.encode(event)) > _ROOM and (event.text or event.silent):
         silent = event.silent if event.text else ()
         event = msgspec.structs.replace(event, text=event.text[:-10], silent=silent)

@@ -1,4 +1,4 @@
-"""`Gathering`: asks all members for their events, and answers their requests."""
+"""`Gathering` collects the events of all members, and sends this node's events on request."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Gathering:
         return Promise.done(ReportResponse(b"", msgspec.msgpack.encode(tuple(self._events))))
 
     async def records(self, timeout: float) -> list[Record]:
-        """One record for each member, this node's first. It needs no quorum."""
+        """Return one record for each member, starting with this node's. No quorum is needed."""
         found: dict[str, Record] = {}
 
         async def ask(name: str) -> None:

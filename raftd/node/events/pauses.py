@@ -1,4 +1,4 @@
-"""`Pauses`: notices from a late timer that this process did not run."""
+"""`Pauses` detects that this process was frozen, from a timer that fires late."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from raftd.scheduler.scheduler import Scheduler
 
 
 class Pauses:
-    """Only pauses count that come near `timeout`, the shortest election timeout."""
+    """Records pauses of at least 60% of `timeout`, the shortest election timeout."""
 
     def __init__(self, scheduler: Scheduler, timeout: float) -> None:
         self._scheduler = scheduler
         self._timeout = timeout
         self._due = math.inf
         self._found: deque[tuple[float, float]] = deque(maxlen=8)
-        """End and length."""
+        """The end time and the length of each recent pause, in seconds."""
 
     def watch(self) -> None:
         """Start the timer."""
@@ -27,7 +27,7 @@ class Pauses:
         self._scheduler.at(self._due, self.watch)
 
     def longest_ms(self, since: float) -> int:
-        """Of the pauses that ended after `since` or just before it; 0 if there was none."""
+        """Return the longest pause that ended after `since` or just before it, or 0 if none did."""
         self._look()  # after a pause, messages can be handled before the timer
         lengths = [length for end, length in self._found if end >= since - self._timeout]
         return round(max(lengths, default=0) * 1000)

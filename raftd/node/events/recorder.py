@@ -21,7 +21,8 @@ from raftd.raft.progress import Progress
 from raftd.raft.state import Transfer
 
 MAX_REPEATS = 10
-"""Events of one kind, term and day. A flapping link or disk must not displace the elections."""
+"""The most events of one kind per term and day, so that a flapping link or disk cannot displace the
+elections."""
 _DAY_MS = 86_400_000
 _TEXT_LENGTH = 200
 _DEGRADED = {"no-progress", "slow"}
@@ -36,19 +37,20 @@ class Recorder:
         self.events: deque[Event] = deque(maxlen=MAX_EVENTS)
         self.on_event: Callable[[Event], object] = bool
         self.elections = dict.fromkeys(("start", "transfer", "disk", "timeout"), 0)
-        """New leaders since the start, by what this node alone knows of the reason."""
+        """The number of new leaders since startup, by the reason as seen from this node."""
         self.awaits_commit = False
+        """Whether the current leader has not yet been seen to commit an entry of its term."""
         self._unplanned: deque[float] = deque(maxlen=MAX_EVENTS)
         # the last leader
         self._leader, self._term = "", 0
         self._is_lost = self._loss_is_recorded = False
         self._worked_at: float | None = None
-        """When a leader was last seen to work, until the next one commits."""
+        """When the current outage began. None once a leader has committed or has reappeared."""
         # this node
         self._progress: Mapping[str, Progress] = {}
         self._transfer: Transfer | None = None
         self._reason = ("", "")
-        """Why it has last tried to hand over in this term, with details."""
+        """The reason and details of this node's last attempt at a transfer in this term."""
         self._is_stopping = False
         self._pauses = Pauses(core.scheduler, self._timeout)
         self._has_problem = False
@@ -57,14 +59,15 @@ class Recorder:
         peers.clones.on_found = self._clone_found
 
     def unplanned_elections(self, seconds: float) -> int:
-        """How many leaders were replaced in the last `seconds` because something failed."""
+        """Return how many leaders were replaced because of a failure in the last `seconds`."""
         oldest = trio.current_time() - seconds
         return sum(time >= oldest for time in self._unplanned)
 
     # ---- the process
 
     def started(self, boot: str) -> None:
-        """`boot` is the host's boot id, or empty. Earlier events must be in `events`."""
+        """Record the start of the process. `boot` is the host's boot ID, or empty. Earlier events
+        must already be in `events`."""
         self._pauses.watch()
         disk = self._core.disk
         before = next((each.boot for each in reversed(self.events) if each.kind == "started"), "")
@@ -119,7 +122,8 @@ class Recorder:
             self._elected(state.leader)
 
     def progressed(self) -> None:
-        """Call this while `awaits_commit`. An outage ends with the new leader's first commit."""
+        """Record the new leader's first commit, which ends an outage. Call this after each change
+        while `awaits_commit` is set."""
         if self._state.log.term(self._state.commit_index) == self._term and not self._is_lost:
             if self._worked_at is not None:
                 self._add("committed", duration_ms=self._outage_ms())
@@ -176,7 +180,7 @@ class Recorder:
         raft, transfer = self._core.raft, self._transfer
         is_replaced = self._state.current_term > self._term
         if transfer is not None and transfer.sent and is_replaced and has_quorum:
-            raft.handed_over_term = self._term  # an answer has overtaken the RequestVote
+            raft.handed_over_term = self._term  # a response has overtaken the RequestVote
         is_degraded = transfer is not None and self._reason[0] in _DEGRADED
         if is_degraded or (raft.handed_over_term == self._term and self._reason[0]):
             return self._reason
@@ -208,7 +212,7 @@ class Recorder:
         self._progress, self._reason = state.progress, ("", "")
 
     def _inability(self) -> tuple[str, str] | None:
-        """Why this node must not lead, with details."""
+        """Return the reason and details if this node is not eligible for leadership, or None."""
         health = self._core.health
         if health.problem is not None:
             return health.event or "disk-failed", health.problem

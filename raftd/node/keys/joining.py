@@ -1,8 +1,8 @@
-"""`Joining`: gives tokens to administrators, and answers the hosts that come with them.
+"""`Joining` issues join tokens to administrators, and responds to the hosts that present them.
 
-A token for a new member is in the log, so any member can answer. A token for a member that has
-joined only lets its host read the roster again. It is in the memory of the node that made it, so it
-needs no quorum.
+A token for a new member is in the log, so any member can verify it. A token for a member that has
+already joined only lets its host read the roster again. That token is kept in the memory of the
+node that issued it, so it needs no quorum.
 """
 
 from __future__ import annotations
@@ -44,20 +44,22 @@ class Joining:
     def __init__(
         self, core: Core, trusted: Trusted, members: Members, settings: dict[str, int | list[int]]
     ) -> None:
-        """`settings` are those that a new host should have, too."""
+        """`settings` are the shared settings that a new host should adopt."""
         self._core = core
         self._state = core.state
         self._trusted = trusted
         self._members = members
         self._settings = settings
         self._for_roster: dict[str, Token] = {}
+        """The tokens for members that have already joined, by name."""
 
     # ---- administrators
 
     async def invite(
         self, change: AddMember | ReplaceMember, *, dry_run: bool, force: bool, timeout: float
     ) -> tuple[ChangeReport, str | None]:
-        """Like `Members.change`. Also returns the token, if the change was made."""
+        """Add or replace a member like `Members.change`, and also return its join token if the
+        change was made."""
         self._roster()
         secret, token = tokens.new(self._now_ms())
         change = msgspec.structs.replace(change, token=token)
@@ -68,7 +70,7 @@ class Joining:
         return report, self._text(name, change.address, secret)
 
     async def token(self, name: str, *, timeout: float) -> tuple[str, bool]:
-        """A new token for a member, and whether that has joined already. Raises CallFailed."""
+        """Return a new token for a member, and whether it has already joined. Raises CallFailed."""
         members, own = self._roster().members, self._state.name
         if not members.has(name):
             members = self._state.configuration
@@ -92,7 +94,7 @@ class Joining:
         return tokens.text(name, url, secret, members, asked)
 
     def _roster(self) -> Roster:
-        """Raises Refused if this node cannot make tokens."""
+        """Return the roster. Raises Refused if this node cannot issue tokens."""
         state, roster = self._state, self._trusted.roster
         if roster is None:
             raise Refused(f"{NO_OWN_KEYS}: see `raftctl members own-keys --help`")
@@ -103,7 +105,7 @@ class Joining:
     # ---- guests
 
     async def answer(self, data: bytes, origin: str) -> bytes | None:
-        """Answer anybody who reaches the port. `origin` is the caller's IP address."""
+        """Respond to an unauthenticated caller, whose IP address is `origin`."""
         request, roster = joining.decode(data), self._trusted.roster
         if roster is None:
             return None
@@ -136,7 +138,8 @@ class Joining:
         return await self._bind(request, origin)
 
     def _knows(self, name: str, hashed: bytes, roster: Roster) -> bool:
-        """Without the right secret, a stranger learns nothing and causes no work for the leader."""
+        """Return whether `hashed` belongs to a token for `name`. Without the right secret, a caller
+        learns nothing and causes no work for the leader."""
         token = self._for_roster.get(name)
         if token is not None and token.hash == hashed:
             return token.is_valid(self._now_ms())
@@ -161,7 +164,7 @@ class Joining:
         return JoinRefused("later", f"{self._state.name} has not caught up with the leader")
 
     def _welcome(self, request: JoinRequest) -> JoinResponse | None:
-        """The answer, if the caller's certificate is committed."""
+        """Return the successful response if the caller's certificate is committed, or None."""
         roster = self._trusted.roster
         assert roster is not None
         keys = roster.members.keys.get(request.name)

@@ -1,4 +1,4 @@
-"""`KeyStore`: reads and writes the file `keys` in the data directory, and makes keys for it.
+"""`KeyStore` reads and writes the file `keys` in the data directory, and generates keys for it.
 
 The file is a document (raftd.storage.document) with a `Keyring`. It exists only if the members have
 their own keys. `raftd init --tokens` and `raftd join` write it before the node's first start.
@@ -23,11 +23,11 @@ FILE = "keys"
 
 class Keyring(msgspec.Struct, frozen=True):
     key: OwnKey | None = None
-    """What this node shows. None: its certificate from the authority, if it has one."""
+    """The key that this node presents. If None, it uses its CA-signed certificate, if any."""
     since_ms: int = 0
-    """The Unix time since which it has that key."""
+    """When this node began to use `key`, in Unix milliseconds."""
     next_key: OwnKey | None = None
-    """During a renewal, until all members know it."""
+    """The new key during a rotation, until all members know its certificate."""
     roster: Roster | None = None
 
     @property
@@ -36,7 +36,7 @@ class Keyring(msgspec.Struct, frozen=True):
 
 
 class KeyStore:
-    """All methods block. `keyring` is what was last loaded or saved."""
+    """The key file. All methods block. `keyring` is what was last loaded or saved."""
 
     def __init__(self, directory: Path, files: Files = REAL_FILES) -> None:
         self._files = files
@@ -44,21 +44,21 @@ class KeyStore:
         self.keyring = Keyring()
 
     def load(self) -> Keyring:
-        """Raises DirectoryDamaged, DirectoryMismatch, StorageFailed."""
+        """Read the file, if any. Raises DirectoryDamaged, DirectoryMismatch, StorageFailed."""
         with storage_errors("read", self.path):
             self.keyring = document.read(self._files, self.path, FILE, Keyring) or Keyring()
         return self.keyring
 
     def save(self, keyring: Keyring) -> None:
-        """Durable on return. Raises DiskFull, StorageFailed."""
+        """Write the file durably. Raises DiskFull, StorageFailed."""
         with storage_errors("write", self.path):
             document.write(self._files, self.path, FILE, keyring)
         self.keyring = keyring
 
     def new_key(self, name: str) -> OwnKey:
-        """Raises CredentialsError."""
+        """Generate a key with a self-signed certificate. Raises CredentialsError."""
         return OwnKey(*openssl.self_signed(name))
 
     def check(self, certificate: bytes) -> None:
-        """Raises CredentialsError if members could not use this certificate."""
+        """Raise CredentialsError if members could not use this certificate."""
         tls.check_certificate(certificate)

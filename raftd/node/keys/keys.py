@@ -1,4 +1,4 @@
-"""`Keys.run`: saves the roster, asks others for a newer one, answers guests and renews the key.
+"""`Keys.run` saves the roster, asks others for a newer one, serves guests and rotates the key.
 
 In a cluster without own keys, it only waits.
 """
@@ -45,7 +45,7 @@ class Keys:
         self.joining = Joining(core, peers.trusted, members, settings)
 
     def warnings(self) -> dict[str, str | None]:
-        """What a promotion or a renewal waits for, by the code of its finding."""
+        """Return what a promotion or a key rotation is waiting for, by finding code."""
         if self._renewal is None:
             return {}
         return {"member-warning": self._promotion_waits(), "certificate": self._renewal.warning}

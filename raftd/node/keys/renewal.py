@@ -1,11 +1,11 @@
-"""`Renewal.run` replaces this node's key: once a year, and when an administrator asks.
+"""`Renewal.run` rotates this node's key: once a year, and when an administrator requests it.
 
 1. Save a new key, and commit its certificate as the second one.
-2. Show it when all members have saved that entry.
+2. Present the new certificate when all members have saved that entry.
 3. Drop the first certificate.
 
-The keyring and the roster say which step is next, so a restart continues there. The first own key
-replaces a certificate from the authority in the same way. Nothing expires, so waiting does no harm.
+The keyring and the roster determine the next step, so the rotation resumes after a restart. The
+first own key replaces a CA-signed certificate in the same way. Nothing expires, so waiting is safe.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Renewal:
         self._shown = self._store.keyring.key
         self._timeout = core.settings.raft.election_timeout[1]
         self.warning: str | None = None
-        """Why the renewal does not go on."""
+        """Why the rotation is not making progress."""
 
     async def run(self) -> None:
         pause = shortest = self._timeout / 8
@@ -102,7 +102,7 @@ class Renewal:
         return None
 
     def _show_saved_key(self) -> None:
-        """Raises CredentialsError."""
+        """Present the saved key, unless it is already in use. Raises CredentialsError."""
         key = self._store.keyring.key
         if key is not None and key != self._shown:
             self._use_key(key)
@@ -110,8 +110,8 @@ class Renewal:
             log.info("%s has a new key: %s", self._state.name, fingerprint(key.certificate).hex())
 
     async def _without(self, roster: Roster) -> list[str]:
-        """The members that may not have saved the roster's entry. Those that join later get a newer
-        roster."""
+        """Return the members that may not have saved the roster's entry. Members that join later
+        receive a newer roster."""
         others = [name for name in roster.members.joined if name != self._state.name]
         reports = await poll(self._peers, others, self._timeout)
         saved = {name: min(each.applied_index, each.last_index) for name, each in reports.items()}

@@ -1,4 +1,4 @@
-"""Makes tokens: `new` and `text` for a running cluster, `found` for a new one."""
+"""Creates join tokens: `new` and `text` for a running cluster, `found` for a new one."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from raftd.wire import joining
 from raftd.wire.joining import FINGERPRINT_BYTES, MAX_CONTACTS, Contact, Invitation
 
 _FIRST_ENTRY = 1
-"""The membership index of those that a new cluster invites. The setting `join` cannot say 0."""
+"""The membership index of a new cluster's invited members. The setting `join` cannot be 0."""
 
 
 def new(now_ms: int) -> tuple[bytes, Token]:
-    """A secret, and what the log keeps of it."""
+    """Return a new secret, and the `Token` with its hash that is stored in the log."""
     secret = os.urandom(joining.SECRET_BYTES)
     return secret, Token(joining.hash_of(secret), now_ms)
 
 
 def text(name: str, url: str, secret: bytes, members: Configuration, asked: Sequence[str]) -> str:
-    """The token for the host of `name`, which will ask the members `asked` in this order."""
+    """Return the token for the host of `name`, which will contact `asked` in the given order."""
     contacts = tuple(
         Contact(
             members.addresses[each],
@@ -40,8 +40,10 @@ def found(
     now_ms: int,
     learners: Collection[str] = (),
 ) -> tuple[Configuration, Keyring, dict[str, str]]:
-    """A new cluster whose only voter is `name`: its members, the voter's keyring, and a token for
-    each other member. These become voters when they have joined, except for `learners`."""
+    """Found a cluster whose only voter is `name`.
+
+    Returns its configuration, the voter's keyring, and a token for each other member. Those members
+    become voters when they have joined, except for `learners`."""
     invited = {other: new(now_ms) for other in addresses if other != name}
     members = Configuration(
         (name,),

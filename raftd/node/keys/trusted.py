@@ -23,7 +23,7 @@ from raftd.wire.codec import Envelope
 
 
 class Trusted:
-    """`roster` is None in a cluster without own keys."""
+    """The certificates that this node trusts. `roster` is None in a cluster without own keys."""
 
     def __init__(self, core: Core, store: KeyStore, network: Network) -> None:
         self._core = core
@@ -33,14 +33,14 @@ class Trusted:
         self._since: dict[bytes, int] = {}
         """The membership index for each listed certificate."""
         self._leaving: tuple[str, Configuration] | None = None
-        """A removed leader that is handing over, and the last configuration that had it."""
+        """A removed leader that is still transferring leadership, and its last configuration."""
         self.store = store
         self.roster = store.keyring.roster
         self.changed = trio.Event()
-        """Is set, and replaced, when the roster changes."""
+        """Set, and replaced by a new event, when the roster changes."""
 
     def update(self) -> None:
-        """Call this when a configuration was appended, truncated or committed."""
+        """Update the roster after a configuration was appended, truncated or committed."""
         state = self._state
         index, members = state.configurations[-1]
         if index > state.commit_index:
@@ -61,8 +61,8 @@ class Trusted:
             self._tell(self.roster)
 
     def vouches(self, certified: Certified | None, envelope: Envelope) -> bool:
-        """Whether the certificate belongs to the sender's membership index. The transport knows
-        only the name, which an earlier member may have had."""
+        """Return whether the certificate belongs to the sender's membership index. The transport
+        checks only the name, which an earlier member may have had."""
         if certified is None:
             return self.roster is None
         shown = certified.certificate

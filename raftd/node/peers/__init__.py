@@ -1,0 +1,1 @@
+"""Communication with the other members: addresses, admission of senders, and message exchange."""

@@ -36,9 +36,9 @@ from raftd.wire.codec import Envelope
 
 _WAYS_OUT = "restore the right one, or remove the member and add it again"
 MAX_TERMS_AHEAD = 1 << 32
-"""This would take an election a second for more than a century."""
+"""A gap this large would take one election per second for more than a century."""
 MAX_PEERS = 256
-"""When so many peers are known, only members are added, because anybody can invent names."""
+"""Once this many peers are known, only members are added, because anybody can invent names."""
 
 
 class NotAdmitted(Exception):
@@ -77,7 +77,7 @@ class Admission:
         self._health = core.health
         self._remembering = trio.Lock()
         self._newcomer = b""
-        """The id of the last newcomer that was accepted. If it becomes the leader, it still is."""
+        """The id of the last newcomer that was accepted. It stays accepted if it is elected."""
 
     def met(self, name: str) -> PeerIdentity | None:
         """Return the identity of the member that has this name now, if this node has met it."""
@@ -138,7 +138,7 @@ class Admission:
             self._health.identity_save_began = math.inf
 
     def _check(self, envelope: Envelope, expected: str) -> None:
-        """Raises NotAdmitted for reasons that do not depend on the peers that were remembered."""
+        """Run the checks that do not depend on remembered peers. Raises NotAdmitted."""
         own, sender = self._disk.identity, envelope.sender
         if sender != expected:
             raise NotAdmitted(
@@ -170,15 +170,15 @@ class Admission:
         return len(self._disk.known_peers) >= MAX_PEERS
 
     def _replaces(self, envelope: Envelope, known: PeerIdentity) -> bool:
-        """Whether to remember the sender instead of the known peer with this name."""
+        """Return whether to remember the sender instead of the known peer with this name."""
         if not _is_newer(envelope, known):
             return False
         since = membership_index(envelope.node_id)
         return envelope.node_id == known.node_id or self._state.counts(envelope.sender, since)
 
     def _check_own_id(self, sender: str, known_since: int) -> None:
-        """Raises OtherIdExpected unless the sender knows an older member with this name. Then it
-        has not heard of this node yet, and learns its id from the answer."""
+        """Raise OtherIdExpected unless the sender knows an older member with this name. In that
+        case it has not heard of this node yet, and learns its id from the response."""
         own = self._disk.identity
         if known_since == own.membership_index:
             raise OtherIdExpected(
@@ -193,7 +193,8 @@ class Admission:
             )
 
     def _check_membership(self, envelope: Envelope) -> None:
-        """Raises NotAdmitted, Removed, Unknown."""
+        """Check that the sender's membership allows this message. Raises NotAdmitted, Removed,
+        Unknown."""
         state, message = self._state, envelope.message
         sender, since = envelope.sender, membership_index(envelope.node_id)
         if isinstance(message, Response):
@@ -229,14 +230,14 @@ class Admission:
         self._newcomer = envelope.node_id
 
     def _refuse_unknown(self, sender: str) -> NoReturn:
-        """Raises NotAdmitted, Unknown."""
+        """Refuse a non-member: with NotAdmitted on the only voter, and otherwise with Unknown."""
         own = self._disk.identity.name
         if self._state.is_only_voter:
             raise NotAdmitted(f"{sender} is not a member: {own}, the only voter, has not added it")
         raise Unknown(f"{own} does not know {sender} as a member")
 
     def may_know(self, envelope: Envelope) -> bool:
-        """Whether the answer to a refused request may contain this node's identity."""
+        """Return whether the response to a refused request may reveal this node's identity."""
         own, state = self._disk.identity, self._state
         return envelope.cluster_id == own.cluster_id and (
             not state.is_only_voter
@@ -256,7 +257,7 @@ class Admission:
 
 
 def _is_newer(envelope: Envelope, known: PeerIdentity) -> bool:
-    """Whether the sender was started or admitted later than the known peer with its name."""
+    """Return whether the sender was started or admitted after the known peer with its name."""
     since = membership_index(envelope.node_id)
     if envelope.node_id == known.node_id:
         return life(envelope.incarnation) > life(known.incarnation)

@@ -1,16 +1,16 @@
-"""`Clones`: a copy of a member's disk that starts at another address stops itself.
+"""`Clones` stops a node that was started at another address from a copy of a member's disk.
 
-To the members, a copy looks like a restart: they would admit it, and refuse the original from then
-on. They must not decide between the two, because two quorums could commit if they disagreed. So the
-copy finds out itself, from feature level 3 on:
+To the members, a clone looks like a restart: they would admit it, and refuse the original from then
+on. They must not choose between the two, because two quorums could commit if they disagreed. So the
+clone detects this itself, from feature level 3 on:
 
 1. Before a starting node sends a member any other request, it sends a `CloneRequest`.
-2. The member passes it on to the address that it has for that node.
-3. If another start of the same data directory answers there, the starting node ends.
+2. The member forwards the request to the address that it has for that node.
+3. If another incarnation of the same data directory responds there, the starting node exits.
 
-None of this needs admission or causes it. If nothing answers at the address, as after a move, the
-node goes on. A member may just fail to reach the original, so a node that no member has reached yet
-also waits a moment for the answers of the others.
+None of this requires admission or causes it. If nothing responds at the address, as after a move,
+the node continues. A member may simply fail to reach the original, so a node that no member has
+reached yet also waits briefly for the responses of the others.
 """
 
 from __future__ import annotations
@@ -37,11 +37,12 @@ Ask = Callable[[str, CloneRequest, float], Awaitable[Message | ClientMessage]]
 
 
 class IsClone(Exception):
-    """This node runs on a copy of the data directory of a node that runs."""
+    """This node was started on a copy of the data directory of a node that is still running."""
 
 
 class Clones:
-    """`ask` sends a request without admission, and fails with Unreachable."""
+    """Runs both ends of the check. `ask` sends a request without admission, and may raise
+    Unreachable."""
 
     def __init__(self, core: Core, ask: Ask) -> None:
         self._core = core
@@ -51,10 +52,10 @@ class Clones:
         self._request = CloneRequest(identity.node_id, identity.incarnation)
         self._must_ask = core.disk.document.format >= formats.at_level(features.RELEASE_0_3)
         self._answered: set[str] = set()
-        """The members that have found no other start."""
+        """The members that have found no other incarnation of this node."""
         self._asking: dict[str, trio.Event] = {}
         self._is_reached = False
-        """Whether a member has found this very start at its address."""
+        """Whether a member has reached this very incarnation at the node's address."""
         self._has_waited = trio.Event()
         self.on_found: Callable[[str, str], object] = lambda name, address: None
         """Called with the member that was copied, and the address of the copy."""
@@ -69,7 +70,7 @@ class Clones:
         return peer in self._answered and self._has_waited.is_set()
 
     async def clear(self, peer: str) -> None:
-        """Ask the member, unless it has answered. Afterwards `may_call` tells the result."""
+        """Run the check with this member, unless it has passed. `may_call` then has the result."""
         await self._ask_member(peer)
         if peer in self._answered:
             await self._has_waited.wait()
@@ -98,7 +99,7 @@ class Clones:
         await self._asking[peer].wait()
 
     async def _take_answer(self, peer: str) -> None:
-        """Raises IsClone, which ends the node."""
+        """Send one `CloneRequest` and record the result. Raises IsClone, which stops the node."""
         with suppress(Unreachable):
             answer = await self._ask(peer, self._request, 2 * self._timeout)
             if isinstance(answer, CloneResponse):
@@ -119,10 +120,11 @@ class Clones:
             f" use `raftctl members add`; to move {state.name} here, stop the other one first"
         )
 
-    # ---- on a member, and on whoever has the address
+    # ---- on a member, and on the node at the registered address
 
     async def answer(self, envelope: Envelope, origin: str) -> CloneResponse:
-        """`origin` is the IP address of the sender, or empty."""
+        """Forward a `CloneRequest` to its sender's registered address, or respond to one that was
+        forwarded here. `origin` is the IP address of the sender, or empty."""
         own, sender, request = self._core.disk.identity, envelope.sender, envelope.message
         assert isinstance(request, CloneRequest)
         if envelope.cluster_id != own.cluster_id:

@@ -2,11 +2,11 @@
 
 The addresses come from the log. Those in the configuration file are used only until the members are
 changed for the first time, and by a new node, which does not know the others yet. This node asks
-every new member for its id. So a member cannot come back with an empty disk and be taken for the
-one that promised its votes and entries. If a node hears from no leader, it asks the others whether
-it is still a member. A follower also calls its leader from time to time, which so learns that it
-can be reached (raftd.node.admin.leadership). If that call or a write was slow, the next call
-complains (raftd.node.admin.degradation).
+every new member for its id, so that a member cannot return with an empty disk and be mistaken for
+the one that promised its votes and entries. If a node hears from no leader, it asks the others
+whether it is still a member. A follower also calls its leader periodically, which shows the leader
+that it is reachable (raftd.node.admin.leadership). If that call or a write was slow, the next call
+reports that (raftd.node.admin.degradation).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from raftd.wire.client_messages import ReportRequest
 log = logging.getLogger("raftd.raft")
 
 LEADERLESS = 3
-"""After so many election timeouts without a leader, a node asks whether it is still a member."""
+"""After this many election timeouts without a leader, a node asks whether it is still a member."""
 _GOLDEN_RATIO = 0.618034
 
 
@@ -48,10 +48,11 @@ class Contacts:
         self._health = core.health
         self._noticeable = noticeable(core.settings.raft)
         self._last_call = ("", 0.0, 0.0)
-        """To a leader: its name, when the call began, and how long it took."""
+        """The last call to a leader: the leader's name, when it began, and how long it took."""
         self._latest: tuple[int, Configuration] | None = None
         self._since: Mapping[str, int] = {}
         self._is_open = True
+        """Whether the latest configuration was still uncommitted at the last update."""
         self._trusted = peers.trusted
         self._roster = peers.trusted.roster
         self._changed = trio.Event()
@@ -59,7 +60,7 @@ class Contacts:
         # This must come before the first connection, although the list may not be committed yet.
         peers.refuse_revoked(core.state.configuration.revoked)
         self.addresses: dict[str, str] = {}
-        """of all other nodes that this one may have to contact"""
+        """The addresses of all other nodes that this node may have to contact."""
 
     def update(self) -> None:
         """Use the current members. This is cheap if nothing has changed."""
@@ -111,7 +112,8 @@ class Contacts:
         return {name: found[name] for name in members.joined if name != own and name in found}
 
     async def run(self) -> None:
-        """Ask new members for their ids and, without a leader, all whether this one is a member."""
+        """Periodically call the leader and new members. Without a leader, call all members, to find
+        out whether this node was removed."""
         asked = trio.current_time()
         for number in count():
             self._changed = trio.Event()

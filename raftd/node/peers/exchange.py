@@ -24,16 +24,16 @@ from raftd.wire.client_messages import RosterRequest, RosterResponse
 log = logging.getLogger("raftd.raft")
 
 PATIENCE = 10
-"""How many election timeouts a snapshot may take, and the algorithm to answer a request."""
+"""The election timeouts allowed for a snapshot chunk, and for the algorithm's response."""
 MAX_CALLS = 64
-"""Requests to one peer that may be without an answer. Further ones count as lost."""
+"""The most outstanding requests to one peer. Further requests count as lost."""
 MAX_WAITING = RECEIVERS // 2
 """Requests that may wait for this node's disk before heartbeats are refused. Each occupies one of
 the transport's receivers, and a status must still find one."""
 REFUSAL_DELAY = 1.0
-"""Seconds after which a node without disk space refuses what it would have to save. At once, the
-leader would send it again with each heartbeat. Without an answer, the leader would take the network
-for slow, and wait longer and longer, even when there is space again."""
+"""Seconds after which a node without disk space refuses what it would have to save. After an
+immediate refusal, the leader would resend it with each heartbeat. Without a response, the leader
+would assume a slow network and wait longer and longer, even when there is space again."""
 
 
 class Exchange:
@@ -95,8 +95,8 @@ class Exchange:
     # ---- from peers
 
     def handle(self, data: bytes, certified: Certified | None) -> Promise[bytes | None]:
-        """The answer to a peer's bytes, or `None` if it gets none. `certified` is from the
-        certificate of the connection, if that is encrypted."""
+        """Handle a peer's encoded request, and return the response, if there is one. `certified` is
+        from the certificate of the connection, if that is encrypted."""
         return self._peers.handle(data, certified, self._answer)
 
     def _answer(self, sender: str, message: AnyMessage) -> Promise[AnyMessage | None]:
@@ -166,5 +166,5 @@ def _answer_for_client(
 
 
 def _is_large(request: Request) -> bool:
-    """Whether the request has something to save. Then it may take longer, and needs space."""
+    """Return whether the request has data to save, and so needs disk space and may take longer."""
     return isinstance(request, InstallSnapshotRequest) or bool(getattr(request, "entries", ()))

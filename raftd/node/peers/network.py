@@ -1,4 +1,4 @@
-"""`Network`: what a node needs from its transport. Tests have simulated ones."""
+"""`Network`: the interface that a node needs from its transport. Tests use simulated networks."""
 
 from __future__ import annotations
 

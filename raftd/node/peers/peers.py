@@ -59,11 +59,11 @@ log = logging.getLogger("raftd.transport")
 
 
 class PeerRefused(Exception):
-    """The peer answers, but refuses this node. The text is its reason."""
+    """The peer responds, but refuses this node. The message is the peer's reason."""
 
 
 class Peers:
-    """`call` sends a message and returns the answer; `handle` answers the messages of others."""
+    """`call` sends a message and returns the response; `handle` responds to other nodes."""
 
     def __init__(self, core: Core, network: Network, keys: KeyStore) -> None:
         self.trusted = Trusted(core, keys, network)
@@ -76,7 +76,7 @@ class Peers:
         self.versions = Versions(core.disk)
         self.clones = Clones(core, self._call_unadmitted)
         self._said: dict[str, set[str]] = {}
-        """reasons that were logged in this minute, by member, or under "" for all other senders"""
+        """The warnings logged in this minute, by member, or under "" for all other senders."""
         self._said_since = trio.current_time()
         self.refused: dict[str, str] = {}
         """Members whose messages this node refuses, and why."""
@@ -85,7 +85,7 @@ class Peers:
         self.heard: dict[str, float] = {}
         """When each member last sent a message, in trio's seconds."""
         self.called: dict[str, float] = {}
-        """When each member last sent a request. A firewall may let only its answers through."""
+        """When each member last sent a request. A firewall may let only its responses through."""
         self.strangers = 0
         """How many messages were refused since the start."""
 
@@ -115,22 +115,22 @@ class Peers:
             self._network.refuse_revoked(revoked)
 
     async def check_revoked(self, revoked: str) -> None:
-        """Raises Refused if members could not use this list, or if it would cut members off."""
+        """Raise Refused if members could not use this list, or if it would lock members out."""
         try:
             await self._network.check_revoked(revoked)
         except CredentialsError as error:
             raise Refused(str(error)) from error
 
     def has_met(self, name: str) -> bool:
-        """Whether this node knows the id of the member that has this name now."""
+        """Return whether this node knows the ID of the member that currently has this name."""
         return self._admission.met(name) is not None
 
     def call(
         self, peer: str, message: AnyMessage, timeout: float, *, bulk: bool = False
     ) -> Promise[AnyMessage]:
-        """Send a message and return the answer. Fails with Unreachable or PeerRefused, at the
-        latest after `timeout` seconds. `bulk` is for large messages, so that others need not
-        wait."""
+        """Send a message and return the response. Fails with Unreachable or PeerRefused, at the
+        latest after `timeout` seconds. Set `bulk` for large messages, so that they do not delay
+        others."""
         if not self.clones.may_call(peer):
             return self._scheduler.in_task(
                 self._call_later, peer, message, timeout, bulk, failures=(Unreachable, PeerRefused)
@@ -165,7 +165,7 @@ class Peers:
     async def _call_later(
         self, peer: str, message: AnyMessage, timeout: float, bulk: bool
     ) -> AnyMessage:
-        """After the member has said that this node is no copy."""
+        """Send the message once the member has confirmed that this node is not a clone."""
         deadline = trio.current_time() + timeout
         with trio.move_on_at(deadline):
             await self.clones.clear(peer)
@@ -176,7 +176,8 @@ class Peers:
         return await self.call(peer, message, left, bulk=bulk)
 
     async def _call_unadmitted(self, peer: str, message: AnyMessage, timeout: float) -> AnyMessage:
-        """Neither side remembers the other. Raises Unreachable."""
+        """Send a message without admission: neither side saves the other's identity. Raises
+        Unreachable."""
         request = self.versions.encode(self._envelope(peer, message))
         try:
             return self.versions.decode(await self._network.call(peer, request, timeout)).message
@@ -188,7 +189,7 @@ class Peers:
         return self.versions.encode(_anonymous(self._envelope(envelope.sender, answer)))
 
     def _is_known(self, envelope: Envelope, expected: str) -> bool:
-        """Whether the sender is already known, and neither side refuses the other."""
+        """Return whether the sender is already known, and neither side refuses the other."""
         try:
             self.versions.check(envelope.sender)
             if not self._admission.admits(envelope, expected):
@@ -199,9 +200,9 @@ class Peers:
         return not isinstance(envelope.message, RefusedResponse)
 
     async def _check_answer(self, peer: str, envelope: Envelope, deadline: float) -> AnyMessage:
-        """Handle an answer from a new sender, or a refusal. Raises Unreachable, PeerRefused.
+        """Handle a response from a new sender, or a refusal. Raises Unreachable, PeerRefused.
 
-        A response about sessions also counts if the sender cannot be saved, as a request does."""
+        Like a request, a response about sessions counts even if the sender cannot be saved."""
         if is_volatile := isinstance(envelope.message, SessionsResponse):
             shortest, _ = self._state.settings.election_timeout
             deadline = min(deadline, trio.current_time() + shortest / 4)
@@ -230,7 +231,7 @@ class Peers:
     def handle(
         self, data: bytes, certified: Certified | None, handler: Handler
     ) -> Promise[bytes | None]:
-        """Check a request, pass it to `handler`, and return the encoded answer, or None for none.
+        """Check a request, pass it to `handler`, and return the encoded response, if there is one.
 
         `certified` is from the sender's certificate, or None without certificates."""
         try:
@@ -368,7 +369,7 @@ class Peers:
         self._say(member, f"refused a message: {reason}", about)
 
     def _say(self, member: str, text: str, about: Mapping[str, object] | None = None) -> None:
-        """Log a warning that each message could cause, but only once a minute."""
+        """Log a warning that every message could trigger, at most once a minute."""
         if trio.current_time() - self._said_since >= 60:
             self._said_since = trio.current_time()
             self._said.clear()

@@ -3,7 +3,7 @@
 Such a node would store and acknowledge today's commands, and then skip them. Its messages have
 version 1, like those of the second release, with which this one must work together. So a node that
 has reason to expect the first release uses version 2, which differs only in its number, and accepts
-nothing else. Both earlier releases refuse that, and say why. Later ones answer in kind.
+nothing else. Both earlier releases refuse that, and say why. Later ones respond with version 2.
 
 A node has this reason if its own data came from the first release, until the feature level shows
 that all members were upgraded; and for a member whose status report lacks today's fields.
@@ -38,7 +38,7 @@ class Versions:
         return data
 
     def decode(self, data: bytes) -> Envelope:
-        """Like `codec.decode`, for both versions."""
+        """Decode a message of either version, like `codec.decode`."""
         if not data.startswith(_EXCLUSIVE):
             envelope = codec.decode(data)
             self._exclusive.discard(envelope.sender)
@@ -50,7 +50,7 @@ class Versions:
         return envelope
 
     def check(self, sender: str) -> None:
-        """Raises NotAdmitted if the last message of `sender` may be from the first release."""
+        """Raise NotAdmitted if the last message of `sender` may be from the first release."""
         if self._insists(sender) and sender not in self._exclusive:
             raise NotAdmitted(
                 f"{sender} speaks the protocol of raftd 0.1.0, and this cluster cannot be upgraded"

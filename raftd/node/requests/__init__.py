@@ -1,0 +1,1 @@
+"""Handles clients' writes, reads and keep-alives, and forwards them to the leader if necessary."""

@@ -1,4 +1,4 @@
-"""Answers the requests that other nodes send for their clients: `Answers.answer`."""
+"""Dispatches the requests that other nodes send for their clients: `Answers.answer`."""
 
 from __future__ import annotations
 
@@ -57,8 +57,8 @@ class Answers:
         self._events = events
 
     def answer(self, sender: str, message: ClientMessage) -> Promise[Any]:  # noqa: C901
-        """Return the answer, or `None` if the message is not a request. Fails with an error for the
-        caller."""
+        """Return the response, or `None` if the message is not a request. A failure is meant for
+        the sender."""
         promise: Promise[Any]
         match message:
             case ForwardRequest():

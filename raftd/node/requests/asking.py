@@ -1,8 +1,8 @@
-"""Passes a client's request to the node that can do it: `at_leader` and `ask`.
+"""Passes a client's request to the node that can handle it: `at_leader` and `ask`.
 
-Each request is a message (raftd.wire.client_messages), and one method handles it, whether it comes
-from here or from another node. If it fails there, it fails here in the same way. If there is no
-answer, the request may have had an effect only if it was sent.
+Each request is a message (raftd.wire.client_messages), and the same method handles it whether it
+comes from this node or from another. A remote failure is raised here as the same error. If there is
+no response, the request may have had an effect only if it was sent.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def at_leader(
     expected: type[T],
     timeout: float,
 ) -> Promise[T]:
-    """Return the leader's answer. If this node leads, `here` makes it. Fails with CallFailed.
+    """Return the leader's response. On the leader, `here` produces it. Fails with CallFailed.
 
     A node that has just started waits for its first leader, for up to half of `timeout`."""
     if not core.awaits_first_leader:
@@ -69,7 +69,7 @@ def at_known_leader(
     expected: type[T],
     timeout: float,
 ) -> Promise[T]:
-    """Like `at_leader`, but never waits for a leader. It is for callers that try again anyway."""
+    """Work like `at_leader`, but never wait for a leader. This is for callers that retry anyway."""
     state = core.state
     if state.role is LEADER:
         return here(request)
@@ -90,7 +90,7 @@ def ask(
     *,
     bulk: bool = False,
 ) -> Promise[T]:
-    """Return the answer of `node`. Fails with NoQuorum, OutcomeUnknown, Busy, Refused. A `bulk`
+    """Return the response of `node`. Fails with NoQuorum, OutcomeUnknown, Busy, Refused. A `bulk`
     request gets more time, in proportion to its size."""
     answer: Promise[T] = Promise()
     call = peers.call(node, request, timeout, bulk=bulk)
@@ -117,7 +117,7 @@ def _pass_on(
 
 
 def attempt(core: Core, function: Callable[..., Awaitable[T]], *args: object) -> Promise[T]:
-    """Run a task for a client, who is told if it fails. Some errors also end the node."""
+    """Run a task for a client, and pass any failure to it. Storage failures also stop the node."""
 
     async def run() -> T:
         try:
@@ -130,7 +130,7 @@ def attempt(core: Core, function: Callable[..., Awaitable[T]], *args: object) ->
 
 
 def failed(error: CallFailed) -> FailedResponse:
-    """Return the answer to another node whose request has failed here."""
+    """Return the response to another node whose request has failed here."""
     for failure, kind in _ERRORS.items():
         if isinstance(error, kind):
             return FailedResponse(failure, str(error))

@@ -1,8 +1,8 @@
-"""Sends a follower's writes to the leader, and again until it has answered: `Batches.send`.
+"""Sends a follower's writes to the leader, and retries until it responds: `Batches.send`.
 
-Several batches can be under way. Each names the one before it, and the leader appends it only after
-that one. The leader answers with the results, or with a promise: then this node commits and applies
-the batch by itself, as soon as it has saved it.
+Several batches can be in flight. Each identifies its predecessor, and the leader appends them in
+that order. The leader responds with the results or with a promise. With a promise, this node
+commits and applies the batch on its own, as soon as it has saved the batch.
 """
 
 from __future__ import annotations
@@ -26,11 +26,13 @@ from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 RETRY_INTERVAL = 0.05
 """Seconds until a leader that has not accepted a batch is asked again."""
 LOOK_INTERVAL = 0.015
-"""Seconds. If a promised batch is not applied at the second look, this node wants its results."""
+"""Seconds between two checks of promised batches. If a batch is still not applied at the second
+check, this node asks the leader for the results."""
 MAX_PROMISED_BYTES = 64 << 10
 """A larger batch may take longer than that to come back, and would then be sent twice."""
 SLOW_TIME = 1.0
-"""Seconds without promises after the results have come first: the others' disks are faster."""
+"""Seconds for which no promises are requested after the leader's results have arrived first, which
+shows that the others' disks are faster."""
 
 Batch = dict[bytes, Proposal]
 """Writes by the id of their command, in their order."""
@@ -44,19 +46,19 @@ class Owner(Protocol):
     def done(self, writes: Batch, results: Sequence[bytes]) -> None: ...
 
     def failed(self, writes: Batch, error: Exception) -> None:
-        """They are certainly not in the log, and never will be."""
+        """Fail the writes. They are certainly not in the log, and never will be."""
 
     def take_back(self, writes: Batch) -> None:
-        """They are certainly not in the log, and may be sent again as another batch."""
+        """Requeue the writes. They are certainly not in the log, and may go into another batch."""
 
 
 class _Promise(enum.Enum):
-    """What has become of a batch's promise."""
+    """The state of the leader's promise for a batch."""
 
     NONE = enum.auto()
     NEW = enum.auto()
     OLD = enum.auto()
-    """It was there at the last look already."""
+    """The promise had already arrived at the previous check."""
     GIVEN_UP = enum.auto()
 
 
@@ -72,13 +74,13 @@ class _Sent:
         self.writes = writes
         self.promise = _Promise.NONE
         self.is_refused = False
-        """It is certainly not in the log, and no request for it is under way."""
+        """Whether the batch is certainly not in the log, and no request for it is in flight."""
         self.is_uncertain = False
-        """A request may have had an effect. So the refusal of a later one proves nothing."""
+        """Whether a request may have had an effect, so that a later refusal proves nothing."""
 
 
 class Batches:
-    """The batches that are under way, oldest first."""
+    """The batches that are in flight, oldest first."""
 
     def __init__(self, core: Core, peers: Peers, owner: Owner) -> None:
         self._raft = core.raft
@@ -95,7 +97,7 @@ class Batches:
         self._will_look = False
 
     def has_room(self, waiting: int) -> bool:
-        """Whether another batch may be sent now. `waiting` counts all writes of this node."""
+        """Return whether another batch may be sent now. `waiting` counts all pending writes."""
         sent = self._sent
         while sent and not self._owner.waits_for(sent[0].writes):
             del sent[0]
@@ -113,7 +115,7 @@ class Batches:
         self._ask(batch, wants_promise=self._state.has_shortcuts and can_save and is_small)
 
     def forget(self) -> None:
-        """The owner has taken all writes back."""
+        """Drop all batches, after the owner has requeued their writes."""
         self._sent = []
 
     def _matters(self, batch: _Sent) -> bool:
@@ -131,12 +133,14 @@ class Batches:
         answer.when_done(partial(self._answered, batch))
 
     def _predecessor(self, batch: _Sent) -> int:
-        """It is named anew each time: one that was given up must not block all later ones."""
+        """Return the number of the last earlier batch that is still pending, or 0. It is computed
+        for each attempt, so that an abandoned batch does not block all later ones."""
         earlier = self._sent[: self._sent.index(batch)]
         return max((each.number for each in earlier if self._matters(each)), default=0)
 
     def _answered(self, batch: _Sent, answer: Promise[ForwardResponse]) -> None:
-        """If it is not certain what the leader has done, ask again: it appends a batch once."""
+        """Handle the leader's response. If the outcome is uncertain, resend the batch: the leader
+        appends it only once."""
         if not self._matters(batch):
             return
         error = answer.error
@@ -164,13 +168,14 @@ class Batches:
         self._owner.done(batch.writes, response.results)
 
     def _look_later(self) -> None:
-        """One timer serves all batches: one for each would cost a wake-up for each."""
+        """Schedule `_look`. One timer serves all batches, to avoid a wake-up for each."""
         if not self._will_look:
             self._will_look = True
             self._scheduler.at(self._scheduler.now + LOOK_INTERVAL, self._look)
 
     def _look(self) -> None:
-        """This node's disk may be slow, or the entries may not reach it."""
+        """Request the results of promised batches that are still not applied. This node's disk may
+        be slow, or the entries may not be reaching it."""
         self._will_look = False
         for batch in [*filter(self._matters, self._sent)]:
             if batch.promise is _Promise.NEW:

@@ -16,7 +16,7 @@ class EntrySize:
         self._machine = core.machine
         self._most = core.settings.entry_bytes
         self.safe = min(self._most, core.settings.early_entry_bytes)
-        """Allowed at every level, and quicker to look at."""
+        """The size that is allowed at every feature level. It is cheaper to check than `limit`."""
 
     @property
     def limit(self) -> int:

@@ -1,7 +1,7 @@
 """Appends the commands that other nodes forward to their leader: `Forwarding.handle`.
 
-A node that gets no answer sends its batch again. No command may enter the log twice, so the leader
-accepts a batch only in the term that it names, and remembers the last batches of each node. They
+A node that gets no response resends its batch. No command may enter the log twice, so the leader
+accepts a batch only in the term given in it, and remembers the last batches of each node. They
 enter the log in the order of their numbers: one that overtakes its predecessor waits for it.
 """
 
@@ -41,14 +41,14 @@ class _Batch:
         self.results: list[bytes] = []
         self.is_promise_due = False
         self.answer: Answer = Promise()
-        """To the newest request for this batch."""
+        """The response to the newest request for this batch."""
 
     @property
     def is_applied(self) -> bool:
         return len(self.results) == self.count
 
     def applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
-        """Take the results that belong to it. With the last one, it can be answered."""
+        """Collect the results that belong to this batch, and respond once it has all of them."""
         done = len(self.results)
         start = self.first + done - entries[0].index
         self.results += results[start : start + self.count - done]
@@ -56,13 +56,14 @@ class _Batch:
             self.answer.set(ForwardResponse(tuple(self.results)))
 
     def dismiss(self) -> None:
-        """End the request, for which its sender no longer waits. If this leader applies slowly,
-        such requests would otherwise occupy all receivers of the transport."""
+        """Fail the request, because its sender no longer waits for it. If this leader applies
+        slowly, such requests would otherwise occupy all receivers of the transport."""
         if not self.answer.is_done:
             self.answer.fail(OutcomeUnknown("the leader has not applied the command yet"))
 
     def ask_again(self) -> Answer:
-        """The earlier answer was lost, or was a promise that the sender cannot use."""
+        """Return the response to a repeated request. The earlier response was lost, or was a
+        promise that the sender cannot use."""
         if self.is_applied:
             return Promise.done(ForwardResponse(tuple(self.results)))
         self.answer.set(None)
@@ -76,7 +77,7 @@ class _Sender:
     def __init__(self, run: int) -> None:
         self.run = run
         self.number = 0
-        """Of its last batch in the log."""
+        """The number of the sender's last batch in the log."""
         self.recent: deque[_Batch] = deque(maxlen=overlap.MAX_ROUNDS)
         self.overtakers: dict[int, tuple[ForwardRequest, Answer]] = {}
         """Batches that wait, by the number of their predecessor."""
@@ -97,8 +98,8 @@ class Forwarding:
         applier.on_skipped.append(self._give_up)
 
     def handle(self, name: str, request: ForwardRequest) -> Answer:
-        """Fails with NoQuorum, Busy or Refused if this request has no effect. Then an earlier one
-        with the same batch may still have one."""
+        """Append a forwarded batch. Fails with NoQuorum, Busy or Refused if this request has no
+        effect. An earlier request with the same batch may still have one."""
         if not self._leads(request.term):
             return Promise.failed(NoQuorum(f"{self._state.name} does not lead term {request.term}"))
         if request.term != self._term:
@@ -119,7 +120,7 @@ class Forwarding:
         return answer
 
     def _hold(self, sender: _Sender, request: ForwardRequest) -> Answer:
-        """nng's threads deliver what arrives together in any order."""
+        """Hold a batch until its predecessor arrives. nng's threads can reorder messages."""
         missing = NoQuorum("an earlier batch has not arrived")
         if request.after in sender.overtakers:
             return Promise.failed(missing)
@@ -157,7 +158,7 @@ class Forwarding:
         return batch.answer
 
     def saved(self) -> None:
-        """This node has saved more of its log: give the promises that are due."""
+        """Send the promises that are due, now that this node has saved more of its log."""
         if not self._open or not self._leads(self._term):
             return
         for batch in self._open:
@@ -179,7 +180,7 @@ class Forwarding:
         return self._state.role is LEADER and self._state.current_term == term
 
     def _give_up(self) -> None:
-        """Answer nothing. The senders find the results in what they apply themselves."""
+        """Abandon the open batches. Their senders get the results when they apply the entries."""
         given_up, self._open = self._open, []
         for batch in given_up:
             batch.answer.set(None)

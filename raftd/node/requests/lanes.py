@@ -1,4 +1,4 @@
-"""Where a query waits for a thread: its `Reader` names a `Lane`.
+"""Queues for queries that need a thread. The `Reader` of a query selects its `Lane`.
 
 Each lane has threads of its own, so no query waits behind one in another lane. Within a lane, users
 take turns, and then the processes of each user.
@@ -16,7 +16,7 @@ from raftd.scheduler.turns import Owner
 
 class Lane(IntEnum):
     NODE = 0
-    """Keep-alives, expiry, trimming, and the daemon's other own work."""
+    """Keep-alives, expiry, trimming, and the daemon's other internal work."""
     CHANGES = 1
     """New changes for all watchers, and the queues of locks."""
     WATCHERS = 2
@@ -25,7 +25,7 @@ class Lane(IntEnum):
 
 
 THREADS = {Lane.NODE: 1, Lane.CHANGES: 2, Lane.WATCHERS: 1, Lane.CLIENTS: 2}
-"""With two, one slow query delays no other. More would only compete with the event loop."""
+"""With two threads, one slow query delays no other. More would only compete with the event loop."""
 
 
 class Reader(NamedTuple):
@@ -34,8 +34,8 @@ class Reader(NamedTuple):
 
 
 class Floor(NamedTuple):
-    """A stale read first waits until `revision` is applied, or for the time `until`, and
-    until its `recipient` has room."""
+    """The conditions for a stale read. It waits until `revision` is applied or the time `until` is
+    reached, and then until its `recipient` has room."""
 
     revision: int
     until: float = math.inf

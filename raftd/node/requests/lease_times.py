@@ -1,7 +1,7 @@
-"""What a leader knows about the time of leases, for one term: `LeaseTimes`.
+"""`LeaseTimes`: the leader's record of when each lease was renewed, for one term.
 
-It starts with nothing, so it gives every lease its full time again. Times are in monotonic seconds.
-raftd.node.requests.leases uses it, and explains why a lease never ends too early.
+It starts empty, so every lease gets its full TTL again. Times are in monotonic seconds.
+raftd.node.requests.leases uses it, and explains why a lease never expires too early.
 """
 
 from __future__ import annotations
@@ -13,26 +13,27 @@ from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 
 LONG_TTL_MS = 60_000
-"""A lease with a longer TTL is a long lease. Changes of leader do not start its time again."""
+"""A lease with a longer TTL is a long lease. A change of leader does not restart its TTL."""
 CLOCK_ERROR = 0.01
-"""By so much may the leader's clock be faster than the holder's."""
+"""The fraction by which the leader's clock may run faster than the holder's."""
 GRACE = 10.0
 """Seconds by which a direct lease is extended before a planned pause: see raftd.node.sessions."""
 TICK = 1.0
 TICKS_IN_TTL = 15
 MARGIN = 1.0
 MARGIN_PART = 7
-"""The leader waits for MARGIN seconds more in any case, or for this part of a shorter TTL."""
+"""The leader waits MARGIN seconds beyond the TTL, or 1/MARGIN_PART of the TTL if that is less."""
 STANDSTILL = 2.0
-"""If the last look was more seconds ago, the process stood still. Keep-alives may wait in its
-sockets."""
+"""A gap of more seconds between two checks means that the process was frozen. Keep-alives may then
+be waiting in its sockets."""
 LEARNED_A_SECOND = 1000
-"""Leases. If there are more, they are read only once a second, however short one of them is."""
+"""The leases to read per second. If there are more, they are read once a second, even if one of
+them has a short TTL."""
 AGE_INTERVAL = 60.0
-"""Seconds after which the ages of long leases are written down again."""
+"""Seconds after which the ages of long leases are recorded in the log again."""
 AGE_PART = 4
-"""Early in a term they are written sooner: after this part of the term so far. So most of a short
-term counts, too."""
+"""Early in a term, ages are recorded sooner: after 1/AGE_PART of the term so far. So most of a
+short term counts, too."""
 
 
 def is_long(lease: Lease) -> bool:
@@ -40,8 +41,8 @@ def is_long(lease: Lease) -> bool:
 
 
 def tick(ttl_ms: float) -> float:
-    """The seconds between two looks at a lease, by its node and by the leader: one, or less with a
-    TTL under 15 s."""
+    """Return the seconds between two checks of a lease, by its node and by the leader: one, or less
+    with a TTL under 15 s."""
     return min(TICK, ttl_ms / 1000 / TICKS_IN_TTL)
 
 
@@ -54,26 +55,26 @@ class LeaseTimes:
     def __init__(self, term: int, now: float) -> None:
         self.term = term
         self.applied_index = -1
-        """The state from which the leases are known."""
+        """The applied index at which the leases were last read."""
         self._leases: dict[int, Lease] = {}
         self._renewed: dict[int, float] = {}
-        """When the time of each lease began."""
+        """When the TTL of each lease last started to run."""
         self._ends: dict[int, int] = {}
         """Leases whose end is in the log, and the index of that entry."""
         self.tick = TICK
-        """That of the shortest lease. The next look is due after so many seconds."""
+        """The tick of the shortest lease: the seconds until the next check is due."""
         self._learned = -math.inf
         self._first_end = -math.inf
-        """No lease is over before this time."""
+        """No lease expires before this time."""
         self._looked = -math.inf
         self._began = self._aged = now
 
     def may_learn(self, now: float) -> bool:
-        """Whether it is time to read all leases again."""
+        """Return whether it is time to read all leases again."""
         return now >= self._learned + min(TICK, len(self._leases) / LEARNED_A_SECOND)
 
     def learn(self, found: LeasesFound, now: float) -> None:
-        """All leases, as they are now in this node's state. Direct leases are not counted here."""
+        """Replace the known leases with those in this node's state, except for direct leases."""
         known, renewed = self._leases, self._renewed
         leases = [lease for lease in found.leases if not lease.direct]
         self.applied_index = found.applied_index
@@ -93,30 +94,30 @@ class LeaseTimes:
         }
 
     def renew(self, ids: Iterable[int], now: float) -> None:
-        """A keep-alive has come. It does not help a lease that was closed."""
+        """Record a keep-alive. It has no effect on a closed lease."""
         for id_ in ids:
             if id_ not in self._leases or not self._leases[id_].closed:
                 self._renewed[id_] = now
 
     def is_alive(self, id_: int) -> bool:
-        """Whether a keep-alive needs nothing but a majority. Otherwise the state has to tell."""
+        """Return whether a keep-alive needs only a majority's confirmation, and no state lookup."""
         lease = self._leases.get(id_)
         if lease is None or lease.granted != id_:  # a client may choose the same id again
             return False
         return not (lease.closed or is_long(lease) or id_ in self._ends)
 
     def age_ms(self, id_: int, granted: int, now: float) -> int | None:
-        """None if the lease is not known yet."""
+        """Return the time since the lease was renewed, or None if the lease is not known yet."""
         if id_ not in self._leases or self._leases[id_].granted != granted:
             return None
         return max(0, int((now - self._renewed[id_]) * 1000))
 
     def end_index(self, ids: Iterable[int]) -> int:
-        """The last entry in the log that ends one of these leases, or 0."""
+        """Return the index of the last entry that expires one of these leases, or 0."""
         return max((self._ends.get(id_, 0) for id_ in ids), default=0)
 
     def overdue(self, now: float) -> list[Lease]:
-        """The leases whose time is over. Call it once a `tick`."""
+        """Return the leases that are due to expire. Call this once per `tick`."""
         gap, self._looked = now - self._looked, now
         if gap > STANDSTILL:
             short = (id_ for id_, lease in self._leases.items() if not is_long(lease))
@@ -131,23 +132,24 @@ class LeaseTimes:
         return [self._leases[id_] for id_, end in ends.items() if now > end]
 
     def _discount(self, gap: float, now: float) -> None:
-        """A gap of more than two ticks is a standstill for a lease, and counts as one tick. A busy
-        host has many such gaps: if each gave the full time again, the lease would never end."""
+        """Count a gap of more than two of a lease's ticks as a single tick. A busy host has many
+        such gaps: if each restarted the TTL, the lease would never expire."""
         for id_, lease in self._leases.items():
             if gap > 2 * (one := tick(lease.ttl_ms)):
                 self._renewed[id_] = min(now, self._renewed[id_] + gap - one)
 
     def _end(self, lease: Lease) -> float:
-        """The founding lease stands for all lost leases, and one may have had the grace period."""
+        """Return when the lease expires. The founding lease represents all lost leases, one of
+        which may have had the grace period, so it gets that period too."""
         ttl = lease.ttl_ms / 1000 + (GRACE if lease.id == FOUNDING else 0)
         return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + margin(lease.ttl_ms)
 
     def ending(self, leases: Iterable[Lease], index: int) -> None:
-        """The entry `index` ends these leases."""
+        """Record that the entry `index` expires these leases."""
         self._ends |= dict.fromkeys([lease.id for lease in leases], index)
 
     def ages(self, now: float) -> list[tuple[Lease, int]]:
-        """When it is time to write them down, all long leases and their ages in milliseconds."""
+        """Return all long leases with their ages in milliseconds, if it is time to record them."""
         interval = min(AGE_INTERVAL, max(TICK, (self._aged - self._began) / AGE_PART))
         if now - self._aged < interval:
             return []

@@ -1,19 +1,19 @@
-"""Keeps leases alive, and ends those that nobody has kept alive. Only the leader counts time.
+"""Renews leases, and expires those that nobody has kept alive. Only the leader tracks their time.
 
-It starts when it has applied the first entry of its term, and gives every lease its full time
-again. It forgets all times when it stops leading. So a lease can last longer than promised, but
-never shorter:
+The leader starts counting when it has applied the first entry of its term, and gives every lease
+its full TTL again. It discards all times when it loses leadership. So a lease can last longer than
+promised, but never shorter:
 
 * A holder relies on its lease for one TTL after it *sent* the newest keep-alive that was answered.
   The leader counts from when it *received* that, and waits for 1 % and 1 s more. With a TTL under
   7 s, that second shrinks in proportion.
-* The leader answers when a majority has confirmed, after the keep-alive was sent, that it still
-  leads. So every later leader begins to count after that.
-* The entry that ends a lease only has an effect in the term of the leader that proposed it.
+* The leader responds when a majority has confirmed, after the keep-alive was sent, that it is still
+  the leader. So every later leader begins to count after that.
+* The entry that expires a lease takes effect only in the term of the leader that proposed it.
 
-With "full time again", a lease of some days might never end. So the state has the age of long
-leases. The leader writes it down once a minute, more often early in its term, and whenever such a
-lease is kept alive.
+If every new leader granted the full TTL again, a lease of several days might never expire. So the
+state stores the age of long leases. The leader records it once a minute, more often early in its
+term, and whenever such a lease is kept alive.
 
 Direct leases have other rules (raftd.node.sessions). If a client sends an explicit keep-alive for
 one, the leader checks it like any other, and then has the voters renew the lease.
@@ -56,12 +56,12 @@ from raftd.wire.client_messages import (
 T = TypeVar("T")
 
 LOOK_INTERVAL = 1.0
-"""Seconds between two looks at whose time is over, at most."""
+"""The most seconds between two checks for expired leases."""
 MAX_IN_ENTRY = 1000
 """The most leases in one entry."""
 MAX_ENDED = 2000
-"""The most leases that end in one look. To delete them and their keys takes each node about 70 ms,
-in which it does nothing else."""
+"""The most leases that expire in one check. Deleting them and their keys blocks each node for about
+70 ms."""
 _TIMEOUT = 5.0
 
 
@@ -83,7 +83,7 @@ class Leases:
         self._peers = peers
         self._renewals = renewals
         self._times: LeaseTimes | None = None
-        """`None` unless this node leads."""
+        """`None` unless this node is the leader."""
 
     def keep_alive(
         self, ids: Iterable[int], timeout: float, client: str = "", entry_revision: int = 0
@@ -105,7 +105,7 @@ class Leases:
         return context_of(self._core.machine).level >= features.RELEASE_0_4
 
     async def age_ms(self, lease: Lease, timeout: float) -> int:
-        """How much of its TTL the leader has counted. Raises CallFailed."""
+        """Return how much of the TTL has elapsed according to the leader. Raises CallFailed."""
         request = AgeRequest(lease.id, lease.granted)
         answer = await at_leader(
             self._core, self._peers, request, self.handle_age, AgeResponse, timeout
@@ -127,11 +127,11 @@ class Leases:
             await self._pause()
             times = self._count()
             if times is not None:
-                with suppress(CallFailed, algorithm.Busy):  # the next look tries again
+                with suppress(CallFailed, algorithm.Busy):  # the next check retries
                     await self._look(times)
 
     async def _pause(self) -> None:
-        """Wait for the next look. A new leader begins to count as soon as it may. Short election
+        """Wait for the next check. A new leader begins to count as soon as it may. Short election
         timeouts allow short leases, so it also looks for new ones more often."""
         seconds = min(LOOK_INTERVAL, self._core.settings.raft.election_timeout[1] / 2)
         with trio.move_on_after(min(seconds, self._times.tick) if self._times else seconds):
@@ -140,7 +140,7 @@ class Leases:
                 await self._applier.when_applied(self._state.term_start_index)
 
     def _count(self) -> LeaseTimes | None:
-        """Return what is known in this term; `None` if this node may not count."""
+        """Return the lease times of this term, or None if this node may not track them."""
         state = self._state
         if state.role is not LEADER:
             self._times = None
@@ -151,7 +151,7 @@ class Leases:
         return self._times
 
     async def _look(self, times: LeaseTimes) -> None:
-        """End what is overdue. As long as nothing is applied, the leases are known already."""
+        """Expire overdue leases. The leases are read again only if entries have been applied."""
         has_changed = self._applier.applied_index != times.applied_index
         if has_changed and times.may_learn(trio.current_time()):
             found = await self._find(None)
@@ -169,8 +169,8 @@ class Leases:
     def handle_keep_alive(
         self, request: KeepAliveRequest, sender: str = ""
     ) -> Promise[KeepAliveResponse]:
-        """Fails with NoQuorum if it is not certain that this node leads, and so also if it has not
-        applied the first entry of its term in time."""
+        """Renew leases, on the leader. Fails with NoQuorum if this node cannot confirm that it is
+        the leader, which includes not having applied the first entry of its term in time."""
         return attempt(self._core, self._keep_alive, request, sender)
 
     async def _keep_alive(self, request: KeepAliveRequest, sender: str) -> KeepAliveResponse:
@@ -231,14 +231,15 @@ class Leases:
     async def _ask_majority(
         self, request: KeepAliveRequest, sender: str, *, needs_index: bool
     ) -> int:
-        """Return the read index when a majority has confirmed that this node still leads now."""
+        """Return the read index once a majority has confirmed that this node is the leader."""
         confirmed = await self._reads.tickets.ask(request, sender, needs_index=needs_index)
         if confirmed.index is None:
             raise NoQuorum(f"{self._state.name} no longer leads")
         return confirmed.index
 
     async def _look_up(self, ids: Iterable[int], index: int) -> tuple[Lease, ...]:
-        """Return those that exist. One that is missing may have been granted up to `index`."""
+        """Return the leases that exist. If one is missing, wait until `index` is applied and look
+        again, because the lease may have been granted up to that entry."""
         wanted = tuple(ids)
         found = await self._find(wanted)
         if len(found.leases) < len(wanted):

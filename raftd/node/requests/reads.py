@@ -1,7 +1,7 @@
 """Linearizable reads: get a read index from the leader, wait until it is applied, then read.
 
-Reads that cannot start a round at once share the next one. An answer may have a megabyte, so
-answers are made a few at a time, and only when the client has room for them.
+Reads that cannot start a round immediately share the next one. A result can be a megabyte in size,
+so results are produced a few at a time, and only when the client has room for them.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ log = logging.getLogger("raftd.node")
 
 MAX_WAITING = 20_000
 MAX_IN_PLACE = 512
-"""Reads that are answered in the event loop. In a thread, each takes about twice the CPU time."""
+"""The largest batch that is read in the event loop. A thread needs about twice the CPU time."""
 MAX_IN_PLACE_BYTES = 2 << 20
 SLICE_READS = 1024
 SLICE_PAGES = 32
 SLICE_BYTES = 256 << 10
-"""After so many answers, or bytes of them, a thread passes them on to the clients."""
+"""After this many results, or bytes of results, a thread passes them on to the clients."""
 RETRY_INTERVAL = 0.05
 """Seconds after which a leader that gave no read index is asked again."""
 
@@ -67,9 +67,9 @@ class Reads:
         self._peers = peers
         self._round_timeout = core.settings.raft.election_timeout[0]
         self._queue: list[_Read] = []
-        """reads for the next round"""
+        """The reads for the next round."""
         self._rounds = 0
-        """Those that are under way."""
+        """The number of read index requests in flight."""
         self._asked_at = -math.inf
         self.waiting: dict[_Read, None] = {}
         """Reads that have no answer yet, and a client that has room for one."""
@@ -93,7 +93,7 @@ class Reads:
         reader: Reader = NODE,
         floor: Floor | None = None,
     ) -> Promise[bytes]:
-        """The state machine's answer. A `stale` read asks no other node. May fail with NoQuorum,
+        """Query the state machine. A `stale` read contacts no other node. May fail with NoQuorum,
         Busy, Refused."""
         if len(self.waiting) >= MAX_WAITING and reader.lane is Lane.CLIENTS:
             return Promise.failed(
@@ -134,7 +134,7 @@ class Reads:
         self._scheduler.soon(self._ask_for_index)
 
     def _expire(self, now: float) -> bool:
-        """End the reads whose time is over. Returns whether others still wait."""
+        """Fail the reads that have timed out. Returns whether others are still pending."""
         self._expire_floors(now)
         applied, leader = self._applier.applied_index, self._state.leader
         for read in [read for read in self.waiting if read.deadline <= now]:
@@ -177,12 +177,13 @@ class Reads:
         return self._state.has_shortcuts and overlap.may_start(self._rounds, len(self.waiting), age)
 
     def _request(self) -> ReadIndexRequest:
-        """It serves only the reads that have arrived before this call."""
+        """Build a read index request. It is valid only for reads that arrived before this call."""
         witness = self._core.raft.witness()
         return ReadIndexRequest(int(self._round_timeout * 1000), witness.term, witness.saved_index)
 
     def hurry(self) -> None:
-        """A leader sends at once to a follower that has asked for a read index lately."""
+        """Request a read index only for its side effect: the leader sends entries without delay to
+        a follower that has recently requested one."""
         now, leader = self._scheduler.now, self._state.leader
         if now >= self._hurried_until and leader is not None and leader != self._state.name:
             self._hurried_until = now + HURRY / 2
@@ -203,7 +204,7 @@ class Reads:
         self._ask_for_index()
 
     def _ask_again(self, batch: list[_Read]) -> None:
-        """After a moment, or when the leader changes."""
+        """Requeue the reads. They are retried after a short delay, or when the leader changes."""
         self._queue = [read for read in batch if not read.is_done] + self._queue
         if self._queue:
             self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self._ask_for_index)
@@ -211,9 +212,9 @@ class Reads:
     # ---- the answers
 
     def _answer(self, batch: list[_Read]) -> None:
-        """Answer quick reads at once, if there are not too many, and the others in a thread."""
+        """Run quick reads immediately, if there are not too many, and the others in a thread."""
         if len(batch) <= MAX_IN_PLACE and self._applier.may_use_machine:
-            # In one transaction, many take half as long. For one read, it would only cost.
+            # One transaction halves the time of many reads, but only adds overhead to a single one.
             with self._machine.reading() if len(batch) > 1 else nullcontext():
                 self._answer_in_place(batch)
         else:
@@ -238,8 +239,8 @@ class Reads:
                 self._leave_to_thread(read)
 
     def _is_wanted(self, read: _Read) -> bool:
-        """Whether to make the answer now. A client that has no room for it gets it later, however
-        long that takes."""
+        """Return whether to run the read now. If its client has no room for the result, resume it
+        when there is room, however long that takes."""
         recipient = read.recipient
         if read.is_done:
             return False
@@ -279,7 +280,7 @@ class Reads:
         self._threads[lane] -= 1
 
     def _take_slow(self, waiting: Turns[_Read], rest: list[_Read]) -> list[_Read]:
-        """The rest of the last batch, or as many reads as others can wait for."""
+        """Return the rest of the last batch, or a new batch that does not delay others for long."""
         if batch := [*filter(self._is_wanted, rest)]:
             return batch
         cost = 0
@@ -291,7 +292,8 @@ class Reads:
         return batch
 
     def _cost(self, query: bytes) -> int:
-        """In quick reads. A page of keys is bounded by its size; any other query may take long."""
+        """Estimate the cost of a query, in units of one quick read. A page of keys is bounded by
+        its size; any other query may take long."""
         if self._machine.is_quick(query):
             return 1
         return SLICE_READS // SLICE_PAGES if is_range(query) else SLICE_READS
@@ -314,7 +316,7 @@ class Reads:
             return error
 
     def _finish(self, read: _Read, answer: bytes | Exception) -> int:
-        """Returns the answer's size."""
+        """Complete the read, and return the size of its result."""
         self.waiting.pop(read, None)
         if isinstance(answer, Exception):
             if isinstance(answer, StateLost):
@@ -326,7 +328,8 @@ class Reads:
 
 
 def _unreadable(error: Exception) -> Refused:
-    """A read changes nothing, so the node can go on even after a bug in it."""
+    """Return the client's error for a failed read. A read changes nothing, so the node can keep
+    running even after a bug in one."""
     if isinstance(error, OSError):
         return Refused(f"the state cannot be read: {error}", code=Code.UNAVAILABLE)
     log.error("a read failed unexpectedly", exc_info=error)

@@ -1,4 +1,4 @@
-"""Gives read indexes on the leader: `Tickets.handle`."""
+"""Serves read index requests on the leader: `Tickets.handle`."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ _NO_INDEX = ReadIndexResponse(None)
 
 
 class Tickets:
-    """The questions that the algorithm has not answered yet. There is no index if this node no
-    longer leads, or if no majority confirms in time that it does."""
+    """The pending read index requests, by the algorithm's ticket. A response has no index if this
+    node is no longer the leader, or if no majority confirms its leadership in time."""
 
     def __init__(self, core: Core) -> None:
         self._raft = core.raft
@@ -27,7 +27,8 @@ class Tickets:
         self._open: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
 
     def handle(self, request: ReadIndexRequest, sender: str = "") -> Promise[ReadIndexResponse]:
-        """For reads. A follower that has some must not wait for entries and commits."""
+        """Return a read index. The sender has reads waiting, so also send it entries and commits
+        without delay."""
         if sender:
             self._raft.hurry(sender)
         return self.ask(request, sender, needs_index=True)

@@ -1,16 +1,16 @@
-"""Brings clients' commands into the log, each exactly once: `Writes.propose`.
+"""Gets clients' commands into the log, each exactly once: `Writes.propose`.
 
-Writes wait in a queue until there is a leader. If this node leads, it appends them to its log.
-Otherwise it sends them to the leader in batches (batches.py). They may enter the log only in the
-term in which this happens. After that, the log decides what becomes of them:
+Writes wait in a queue until there is a leader. The leader appends them to its own log, and a
+follower sends them to the leader in batches (batches.py). They may enter the log only in the term
+in which this happens. After that, the log decides their outcome:
 
-* This node applies the write, and answers the client. On a follower, the leader's answer with the
-  result can be earlier.
+* This node applies the write, and responds to the client. On a follower, the leader's response with
+  the result can arrive earlier.
 * This node applies an entry of a newer term, and has not applied the write. Terms never decrease
   along the log, so the write will never be applied. It goes back to the front of the queue.
 
 A snapshot that replaces entries has the results of their commands (raftd.state_machine.answers). So
-the outcome is unknown only if the client's time ends before the log has decided. Writes in the
+the outcome is unknown only if the client's call times out before the log has decided. Writes in the
 queue wait until it has decided about those of an older term, so commands enter the log in the order
 in which they were proposed here.
 """
@@ -54,16 +54,16 @@ class Writes:
         self._took = core.timings.commit.observe
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
-        """the limit for one message to the leader"""
+        """The size limit for one message to the leader."""
         self._waiting_bytes = core.settings.raft.max_uncommitted_bytes
         """The limit for all writes since the oldest one that waits. It bounds the queue, and the
         results that every node keeps for this one."""
         self._proposed_bytes = 0
         self._oldest: Proposal | None = None
-        """The oldest write that waits. It is cached, because to find the first item of a dict is
-        slow after many were removed."""
+        """The oldest pending write. It is cached, because finding the first item of a dict is slow
+        after many were removed."""
         self._ids = count((core.disk.identity.incarnation % 2**31) << 32)
-        """They begin with a random number, so they are unique in the cluster."""
+        """Command ids. They begin with a random number, so they are unique in the cluster."""
         self._batches = Batches(core, peers, self)
         self._queue: Batch = {}
         self._pauses = False
@@ -71,14 +71,14 @@ class Writes:
         self._sent: Batch = {}
         """Writes that may be in the log."""
         self._sent_term = 0
-        """The only term in which they can have entered it."""
+        """The only term in which the writes in `_sent` can have entered the log."""
         self._sweep = Sweep(core.scheduler, self._expire)
         applier.on_applied.append(self._applied)
         applier.on_skipped.append(self._skipped)
 
     def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
-        """Have the command applied. May fail with TooLarge, Busy, NoQuorum, OutcomeUnknown,
-        Refused."""
+        """Queue a command, and return the promise of its result. May fail with TooLarge, Busy,
+        NoQuorum, OutcomeUnknown, Refused."""
         oldest = self._oldest
         if oldest is None or oldest.is_done or oldest.abandoned:
             oldest = self._oldest = next(iter((self._sent or self._queue).values()), None)
@@ -104,12 +104,12 @@ class Writes:
         return encode_command(Command(id_, uid, self._state.name, body))
 
     def leader_changed(self) -> None:
-        """Continue, also after a pause."""
+        """Resume submitting queued writes, even if a refused batch had paused that."""
         self._pauses = False
         self._scheduler.soon(self._carry)
 
     def _carry(self) -> None:
-        """Bring what is queued into the log, or to the leader, unless that would be too early."""
+        """Append the queued writes or forward them to the leader, unless they must still wait."""
         state = self._state
         leads = state.role is LEADER
         if not self._queue or self._pauses:
@@ -123,12 +123,12 @@ class Writes:
             self._forward(state.leader)
 
     def _expect(self, writes: Batch, term: int) -> None:
-        """From now on these may be in the log."""
+        """Record that these writes may be in the log from now on."""
         self._sent |= writes
         self._sent_term = term
 
     def _expire(self, now: float) -> bool:
-        """End the writes whose time is over. Returns whether others still wait."""
+        """Fail the writes that have timed out. Returns whether others are still pending."""
         oldest = next(iter((self._sent or self._queue).values()), None)
         if oldest is not None and now >= min(
             oldest.deadline, oldest.began + self._health.stall_limit
@@ -165,7 +165,7 @@ class Writes:
     # ---- on a follower
 
     def _forward(self, leader: str) -> None:
-        """Send as many commands as one message can have."""
+        """Send as many commands as fit into one message."""
         if not self._batches.has_room(len(self._sent) + len(self._queue)):
             return
         if batch := self._take():
@@ -185,7 +185,7 @@ class Writes:
                 batch[each] = write
         return batch
 
-    # ---- what the leader says: see `batches.Owner`
+    # ---- outcomes from the leader's responses: see `batches.Owner`
 
     def waits_for(self, writes: Batch) -> bool:
         return not self._sent.keys().isdisjoint(writes)
@@ -211,7 +211,7 @@ class Writes:
     def _withdraw(self, writes: Batch) -> Batch:
         return {each: self._sent.pop(each) for each in writes if each in self._sent}
 
-    # ---- what the log says
+    # ---- outcomes from the log
 
     def _applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
         sent = self._sent
@@ -231,7 +231,7 @@ class Writes:
             self._scheduler.soon(self._carry)
 
     def _skipped(self) -> None:
-        """A snapshot has replaced entries that were not applied here. It has their results."""
+        """Resolve pending writes from a snapshot that has replaced their unapplied entries."""
         if not self._sent:
             return
         try:
@@ -250,7 +250,7 @@ class Writes:
             self._scheduler.soon(self._carry)
 
     def _end_term(self) -> None:
-        """No write that is left will be applied, because there are entries of a newer term."""
+        """Requeue the sent writes. An entry of a newer term shows that none will be applied."""
         self._queue = self._sent | self._queue
         self._sent = {}
         self._batches.forget()

@@ -15,7 +15,7 @@ from raftd.wire.client_messages import SessionsResponse, Voters
 
 
 class Ballot:
-    """`calls` has the pending response of each voter. Each of them has its own timeout."""
+    """The responses to one request. `calls` has each voter's pending call, with its own timeout."""
 
     def __init__(self, calls: dict[str, Promise[SessionsResponse]], lag: Lag) -> None:
         self._lag = lag
@@ -42,7 +42,7 @@ class Ballot:
         return [each for group in self._responses.values() for each in group.values()]
 
     def has_majority(self, agrees: Callable[[SessionsResponse], bool] = lambda _: True) -> bool:
-        """Whether a majority has responded and `agrees`; both halves if the voters are joint."""
+        """Return whether a majority has responded and `agrees`; in a joint configuration, both."""
         for (voters, outgoing), group in self._responses.items():
             members = Configuration(tuple(dict(voters)), tuple(dict(outgoing)))
             names = {name for name, response in group.items() if agrees(response)}

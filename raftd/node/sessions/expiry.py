@@ -1,4 +1,4 @@
-"""`Expiry`: on the leader, ends the direct leases that a majority of the voters no longer renews.
+"""`Expiry`: on the leader, expires the direct leases that a majority no longer renews.
 
 The first question only prevents a needless close, for example if the holder cannot reach the leader
 but does reach a majority. Safety depends on the second one: see raftd.node.sessions.
@@ -24,7 +24,7 @@ from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import SessionsAction
 
 LOOK_INTERVAL = 0.5
-"""The most seconds between two looks. It is less than the shortest TTL of a new lease."""
+"""The most seconds between two checks. It is less than the shortest TTL of a new lease."""
 MAX_ENDED = 1000
 """The most leases in one question and one entry."""
 
@@ -35,7 +35,7 @@ def limit(lease: Lease) -> float:
 
 
 class Expiry:
-    """`append` adds a command to this node's own log and returns its index."""
+    """Expires overdue leases. `append` adds a command to this node's log and returns its index."""
 
     def __init__(
         self,
@@ -86,11 +86,11 @@ class Expiry:
             await self._commit(LeaseEnd(self._state.current_term, ended))
 
     def _leases(self, ids: Iterable[int]) -> list[Lease]:
-        """Return those that still exist. If one is closed, a committed entry has closed it."""
+        """Return the leases that still exist. If one is closed, a committed entry has closed it."""
         return [self._voter.leases[id_] for id_ in ids if id_ in self._voter.leases]
 
     async def _commit(self, command: LeaseExpire | LeaseEnd) -> None:
-        """Append the command. Return when its effect can be seen, or this node no longer leads."""
+        """Append the command, and wait until its effect is visible or the term has changed."""
         term, index = self._state.current_term, self._append(command)
         while self._state.current_term == term and self._applier.applied_index < index:
             await self._core.progressed.park()

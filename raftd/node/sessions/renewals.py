@@ -29,7 +29,7 @@ CALL_TIMEOUT = 5.0
 """Seconds that a voter has for a response. A late one is still of use, and a call that times out
 makes the transport give up a connection that would have survived a short outage."""
 UNANSWERED_LIMIT = 0.5
-"""After so many seconds without a majority's response, this node sends only empty requests."""
+"""After this many seconds without a majority's response, this node sends only empty requests."""
 ANNOUNCE_TIMEOUT = 1.0
 """The most seconds for which a stop or a change of voters waits for the other nodes."""
 
@@ -54,8 +54,9 @@ class Renewals:
         return attempt(self._core, self._renew, tuple(ids), timeout, grace)
 
     async def _renew(self, ids: tuple[int, ...], timeout: float, grace: bool) -> KeepAliveResponse:
-        """A node that can send but not receive would keep its leases alive permanently, although
-        their holders have stopped. So it first checks that responses arrive."""
+        """Send the renewal to the voters. After a period without responses, first check that they
+        arrive again: a node that can send but not receive would otherwise keep its leases alive
+        permanently, although their holders have stopped."""
         self._unanswered_since = min(self._unanswered_since, trio.current_time())
         with trio.move_on_after(timeout):
             if trio.current_time() - self._unanswered_since > UNANSWERED_LIMIT:

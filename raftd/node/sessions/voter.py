@@ -33,7 +33,7 @@ from raftd.wire.client_messages import SessionsRequest, SessionsResponse, Voters
 
 READ_TIMEOUT = 5.0
 REFRESH_INTERVALS = (0.05, 1.0)
-"""The least and the most seconds between two reads of the leases, while entries are applied."""
+"""The minimum and maximum seconds between two reads of the leases, while entries are applied."""
 READ_A_SECOND = 2000
 """How many leases are read in a second at most, within those intervals."""
 _GRACE = GRACE * (1 + CLOCK_ERROR)
@@ -49,7 +49,8 @@ def voters_of(members: Configuration) -> Voters:
 
 
 class Voter:
-    """Learners keep the copy, too, because they can become voters at any time."""
+    """This node's copy of the direct leases, and their renewal times. Learners keep one too,
+    because they can become voters at any time."""
 
     def __init__(self, core: Core, applier: Applier, reads: Reads) -> None:
         self._core = core
@@ -62,7 +63,7 @@ class Voter:
         self._voters: Voters = (), ()
         """The voters after that entry."""
         self._has_started = False
-        """The copy is as new as a linearizable read after this node's start."""
+        """Whether the copy is as new as a linearizable read made after this node's start."""
         self.refreshed = trio.lowlevel.ParkingLot()
         self._renewed: dict[int, float] = {}
         """When each lease was last renewed here, plus any grace period. It never decreases."""
@@ -72,7 +73,7 @@ class Voter:
     # ---- requests
 
     def handle(self, request: SessionsRequest) -> Promise[SessionsResponse]:
-        """Fails with NoQuorum if the copy of the leases is too old."""
+        """Handle a request about leases. Fails with NoQuorum if the copy of them is too old."""
         if request.action != "list" and not self._is_settled:
             return Promise.failed(NoQuorum(f"{self._state.name} is not up to date"))
         now, ids = trio.current_time(), request.ids
@@ -123,7 +124,8 @@ class Voter:
 
     @property
     def _is_settled(self) -> bool:
-        """A snapshot that is newer than the copy could hide a change of voters."""
+        """Whether the copy is recent enough to act on. A snapshot that is newer than the copy could
+        hide a change of voters."""
         known = self._state.configurations
         later = (voters_of(members) for index, members in known if index > self._index)
         is_recent = self._has_started and known[0][0] <= self._index
