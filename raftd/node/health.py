@@ -26,7 +26,7 @@ SLOW = 0.1
 SLOW_SAVES, OF_SAVES = 5, 20
 """A disk is slow if SLOW_SAVES of its last OF_SAVES saves took at least SLOW seconds."""
 TYPICAL_OF, TYPICAL_WINDOW_S = 5, 30.0
-STALLED = "disk stalled: a write does not finish"
+STALLED = "disk stalled: a write has not completed"
 
 log = logging.getLogger("raftd.node")
 

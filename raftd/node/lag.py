@@ -58,7 +58,7 @@ class Lag:
         """The error message for the clients of a node that is stuck."""
         health = self._health
         cause = health.problem or health.wrong_state or "it is behind the leader"
-        return f"{self._state.name} cannot apply changes ({cause}); ask another node"
+        return f"{self._state.name} cannot apply changes ({cause}); use another node"
 
     async def until_stuck(self) -> None:
         while not self.is_stuck:

@@ -29,7 +29,7 @@ from raftd.storage.disk import DirectoryDamaged
 
 log = logging.getLogger("raftd.raft")
 
-FORGOTTEN = "one of them runs on an old copy of its data: see OLD COPIES in raftd(8)"
+FORGOTTEN = "one of the two nodes is running on an old copy of its data: see OLD COPIES in raftd(8)"
 _LEVELS = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
@@ -193,11 +193,9 @@ class Loop:
 
     async def _write_chunk(self, chunk: SnapshotChunk) -> None:
         if not chunk.request.size:
-            # An empty snapshot would be complete at once. Its sender gets no answer and tries
-            # again.
-            log.warning(
-                "received a snapshot that cannot be used: %s sent an empty one", chunk.sender
-            )
+            # An empty snapshot would be complete immediately. Its sender gets no response and
+            # retries.
+            log.warning("received an invalid snapshot: %s sent an empty one", chunk.sender)
             return
         held = await self._snapshots.write_chunk(chunk.request)
         self._raft.chunk_written(chunk.sender, chunk.request, held)

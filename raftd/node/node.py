@@ -277,13 +277,11 @@ class Node:
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
         """Return the error that sends clients to another node, or None if this node serves them."""
         if (reason := self.core.health.wrong_state) is not None:
-            return errors.Refused(
-                f"ask another node, because {reason}", code=errors.Code.UNAVAILABLE
-            )
+            return errors.Refused(f"{reason}; use another node", code=errors.Code.UNAVAILABLE)
         state = self.core.state
         if not stale and state.role is not LEADER and state.is_removed:
             return errors.Refused(
-                f"{self.name} was removed from the cluster; ask another node",
+                f"{self.name} was removed from the cluster; use another node",
                 code=errors.Code.UNAVAILABLE,
             )
         return None
@@ -353,7 +351,7 @@ class Node:
         try:
             await self.leadership.transfer(None, timeout=timeout)
         except errors.CallFailed as error:
-            log.info("%s stops without handing leadership over: %s", self.name, error)
+            log.info("%s is stopping without a leadership transfer: %s", self.name, error)
 
 
 def _algorithm(

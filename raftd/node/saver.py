@@ -142,7 +142,7 @@ class Saver:
         try:
             await self._scheduler.in_thread(self._disk.prepare_spare)
         except DiskFull as error:
-            log.warning("no disk space for the next segment of the log: %s", error)
+            log.warning("no disk space for the next log segment: %s", error)
             await trio.sleep(SPARE_RETRY_INTERVAL)
         self._makes_spare = False
 

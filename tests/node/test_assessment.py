@@ -92,7 +92,7 @@ def test_what_is_under_way_cannot_be_forced() -> None:
 def test_a_unix_socket_among_tcp_addresses_cannot_be_forced(change: Change) -> None:
     network = led()
     report = assess(network["n1"].state, network.now, change)
-    assert (report.refused or "").startswith("ipc:// addresses work on one host only")
+    assert (report.refused or "").startswith("ipc:// addresses work only within one host")
     assert not report.forcible
 
 
@@ -100,17 +100,18 @@ def test_warnings() -> None:
     network = led(dead=("n3",), learners=("n4",))
     state = network["n1"].state
     assert assess(state, network.now, PromoteMember("n4")).warnings == (
-        "4 voters tolerate no more failures than 3: 3 or 5 are better",
-        "no answer from n3 now",
+        "4 voters tolerate no more failures than 3; use 3 or 5 voters",
+        "currently no response from n3",
     )
     network = led()
     assert assess(network["n1"].state, network.now, RemoveMember("n3")).warnings == (
-        "2 voters tolerate no more failures than 1: 1 or 3 are better",
-        "no further node may fail after this (now: 1)",
+        "2 voters tolerate no more failures than 1; use 1 or 3 voters",
+        "no further node may fail after this change (currently 1)",
     )
     moved = assess(network["n1"].state, network.now, SetAddress("n2", "tcp://x.test:1")).warnings
     assert moved[-1] == (
-        "n2 must listen there too: write the address into its configuration, and restart it"
+        "n2 must also listen on the new address: set it in the node's configuration file, and"
+        " restart the node"
     )
 
 

@@ -127,7 +127,7 @@ async def test_a_node_with_another_state_stops_serving(
         assert good.node.core.health.wrong_state is leader.node.core.health.wrong_state is None
         assert "differs from the cluster's" in (bad.node.report().problem or "")
         for call in (bad.get("k1"), bad.get("k1", stale=True), bad.put("k1", "x")):
-            with pytest.raises(Refused, match="ask another node"):
+            with pytest.raises(Refused, match="use another node"):
                 await call
         with pytest.raises(Refused):
             await bad.node.take_snapshot()
@@ -148,7 +148,7 @@ async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: 
         await until(lambda: bad.node.core.health.wrong_state is not None)
         for number in range(200):
             await leader.put(f"later{number}", "v" * 100)
-        with pytest.raises(Refused, match="leads"):
+        with pytest.raises(Refused, match="is the leader"):
             await leader.node.reseed()
         state = bad.node.core.raft._raft.state
         term, vote = state.current_term, state.voted_for
@@ -198,7 +198,7 @@ async def test_an_own_snapshot_that_stays_is_not_taken_for_the_leaders(
         for host in (bad, leader):
             await host.node.take_snapshot()
         leader.node.reseeding._take_newer = leader.node.snapshots.take  # type: ignore[method-assign]
-        with pytest.raises(Refused, match="try again when more has been written"):
+        with pytest.raises(Refused, match="try again after more writes"):
             await bad.node.reseed()
         await leader.put("more", "1")
         await until(lambda: bad.node.applier.applied_index > bad.disk.snapshot.last_included_index)

@@ -254,7 +254,7 @@ async def test_a_disk_that_fails_under_a_snapshot_ends_the_node(
         leader = await cluster.leader()
         await leader.put("a", "1")
         failing(leader, StorageFailed("fsync", tmp_path, EIO), "adopt_snapshot")
-        with pytest.raises(Refused, match="no snapshot was taken: cannot fsync"):
+        with pytest.raises(Refused, match="cannot take a snapshot: cannot fsync"):
             await leader.node.take_snapshot()
         await until(lambda: leader.error is not None)
         assert isinstance(leader.error, BaseExceptionGroup)

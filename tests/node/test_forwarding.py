@@ -216,7 +216,9 @@ async def test_the_leader_appends_nothing_that_is_meant_for_another_term(
         leader = await cluster.leader()
         term = leader.node.core.state.current_term + difference
         answer = await ask(cluster, ForwardRequest(term, RUN, 1, (put(b"a"),)))
-        assert answer == FailedResponse("no-quorum", f"{leader.name} does not lead term {term}")
+        assert answer == FailedResponse(
+            "no-quorum", f"{leader.name} is not the leader of term {term}"
+        )
         assert count_commands(leader) == 0
 
 

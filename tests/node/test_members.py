@@ -75,7 +75,7 @@ async def test_one_becomes_three_and_one_again(
         await leader.put("b", "2")
         gone = cluster["n1"].node.core.state
         await until(lambda: gone.is_removed and gone.role is Role.FOLLOWER)
-        with pytest.raises(Refused, match="n1 was removed from the cluster; ask another node"):
+        with pytest.raises(Refused, match="n1 was removed from the cluster; use another node"):
             await cluster["n1"].put("c", "3")
         status = await cluster["n1"].node.status(timeout=1)
         assert (status.removed, status.role) == (True, "removed")
@@ -224,9 +224,9 @@ async def test_what_would_lose_the_quorum_is_refused_unless_forced(
             assert report.forcible
             assert report.index is None
             assert report.refused is not None
-            assert f"only {leader.name} answers, and 2 are needed" in report.refused
+            assert f"only {leader.name} responds, and 2 are needed" in report.refused
         assert len(voters(leader)) == 3
-        with pytest.raises((Exception,), match="not committed in time"):
+        with pytest.raises((Exception,), match="timed out waiting for the membership change"):
             await change(leader, RemoveMember(other.name), force=True, timeout=2)
         await cluster.start(dead.name)
         await until(lambda: len(voters(leader)) == 2)
@@ -374,7 +374,7 @@ async def test_who_does_not_answer_is_not_drained(
         leader = await cluster.leader()
         away = next(host for host in await cluster.followers()).name
         del cluster.network.dialled[leader.name, away]
-        with pytest.raises(Refused, match=f"{away} does not answer"):
+        with pytest.raises(Refused, match=f"{away} does not respond"):
             await leader.node.drain(away, drained=False, force=False, timeout=5)
 
 
@@ -383,7 +383,7 @@ async def test_the_last_one_is_not_drained(autojump_clock: MockClock, tmp_path: 
         leader = await cluster.leader()
         for host in await cluster.followers():
             await host.node.drain(None, drained=True, force=False, timeout=5)
-        with pytest.raises(Refused, match="no other voter can lead now"):
+        with pytest.raises(Refused, match="no other voter can become the leader now"):
             await leader.node.drain(None, drained=True, force=False, timeout=5)
         with pytest.raises(NoSuchMember):
             await leader.node.drain("n9", drained=True, force=False, timeout=5)

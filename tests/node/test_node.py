@@ -146,7 +146,7 @@ async def test_without_a_majority_every_call_ends_with_a_reason(
             await leader.node.transfer_leadership(None, timeout=1)
         status = await leader.node.status(timeout=1)
         assert not status.writable
-        assert status.reason == "no quorum: 1 of 3 voters answer, 2 are needed"
+        assert status.reason == "no quorum: 1 of 3 voters respond, 2 are needed"
         assert status.failures_tolerated == 0
 
 
@@ -188,7 +188,7 @@ async def test_transfer_to_a_dead_node_is_given_up(
         dead = next(name for name in cluster.names if name != leader.name)
         await leader.put("a", "1")
         await cluster.crash(dead)
-        with pytest.raises(Refused, match="has not taken over"):
+        with pytest.raises(Refused, match="did not take over"):
             await leader.node.transfer_leadership(dead, timeout=10)
         assert (await cluster.leader()) is leader
         assert isinstance(await leader.put("b", "2", timeout=2), Changed)

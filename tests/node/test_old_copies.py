@@ -101,7 +101,7 @@ async def test_a_node_whose_committed_entries_are_contradicted_stops_serving(
         for call in (knows.get("acknowledged0"), knows.put("x", "y")):
             with pytest.raises(Refused, match="differs from"):
                 await call
-        with pytest.raises(Refused, match="does not repair the log"):
+        with pytest.raises(Refused, match="cannot repair the log"):
             await knows.node.reseed()
         status = await new_leader.node.status(timeout=1)
         shown = {member.name: member for member in status.members}[knows.name]

@@ -45,10 +45,10 @@ def genuine(cluster: Cluster) -> Envelope:
     ("field", "value", "reason"),
     [
         ("cluster_id", bytes(16), "another cluster"),
-        ("recipient", "n3", "expects n3 here, not n1"),
-        ("sender", "n1", "another node is called n1 too"),
-        ("node_id", bytes(16), "another node id"),
-        ("recipient_id", bytes(16), "by another node id"),
+        ("recipient", "n3", "expects n3 at this address, not n1"),
+        ("sender", "n1", "another node is also named n1"),
+        ("node_id", bytes(16), "a different node ID"),
+        ("recipient_id", bytes(16), "by a different node ID"),
         ("incarnation", 0, "old copy"),
     ],
 )
@@ -182,7 +182,7 @@ async def test_a_wiped_node_is_refused_on_both_sides_and_its_old_directory_is_we
         assert status.failures_tolerated == 0
         member = next(each for each in status.members if each.name == wiped)
         assert not member.reachable
-        assert "another node id" in (member.problem or "")
+        assert "a different node ID" in (member.problem or "")
         assert "refused by" in (cluster[wiped].node.report().problem or "")
 
         await cluster.crash(wiped)
@@ -246,7 +246,7 @@ async def test_the_answer_of_another_membership_counts_for_nothing(
         cluster.network.heal()
         cluster.network.handlers["n2"] = another_n2
         ask_vote = RequestVoteRequest(1, 0, 0, request_id=1)
-        with pytest.raises(Unreachable, match="is a member since entry 99, and not the one"):
+        with pytest.raises(Unreachable, match="was added in entry 99, and is not the member"):
             await cluster["n1"].node.peers.call("n2", ask_vote, 5)
         request = msgspec.structs.replace(genuine(cluster), node_id=newer, message=ask_vote)
         assert isinstance(await ask(cluster, request), RequestVoteResponse)

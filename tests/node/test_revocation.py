@@ -68,6 +68,6 @@ async def test_a_bad_list_is_not_proposed(autojump_clock: MockClock, tmp_path: P
         for host in (leader, follower):
             with pytest.raises(Refused, match="the list is bad"):
                 await revoke(host.node, "bad")
-            with pytest.raises(Refused, match="the list has 32769 bytes; it may have 32768"):
+            with pytest.raises(Refused, match=r"too large: 32769 bytes \(the limit is 32768\)"):
                 await revoke(host.node, "x" * 32_769)
         assert leader.node.core.state.log.last_index == last

@@ -155,7 +155,7 @@ async def test_a_snapshot_that_is_no_state_is_asked_for_again(
         await caught_up(cluster, leader, late)
         assert state.error is None
         assert sent == 3
-        assert "received a snapshot that cannot be used" in caplog.text
+        assert "received an invalid snapshot" in caplog.text
         assert not list((state.directory / "snapshots").glob("*.tmp"))
         assert await state.get("k7", timeout=30) == "v" * 500
 

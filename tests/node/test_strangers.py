@@ -191,7 +191,7 @@ async def test_invented_names_take_no_room(
         assert host.disk.known_peers == known
         assert len(caplog.messages) - said == MAX_SAID
         await ask(host, "n2", ReportRequest(), bytes(16))
-        assert "n2 came back with another node id" in caplog.messages[-1]
+        assert "n2 returned with a different node ID" in caplog.messages[-1]
         await trio.sleep(60)
         await ask(host, "one-more", ReportRequest())
         assert caplog.messages[-1] == ("refused a message: n1 does not know one-more as a member")

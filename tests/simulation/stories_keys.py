@@ -104,7 +104,9 @@ async def voter_off_during_a_replacement(stage):
     warning = leader.node.report().warning
     voters = leader.state.configuration.voters
     await stage.world.keys.demand_election([name for name in voters if name != leader.name])
-    assert f"promotion of n4 waits for {absent.name}, which must be started or removed" in warning
+    assert (
+        f"promotion of n4 is waiting for {absent.name}, which must be started or removed" in warning
+    )
 
 
 @story()
@@ -183,7 +185,7 @@ async def member_off_during_a_renewal(stage):
     warning = leader.node.report().warning
     pass_time(stage, 3 * YEAR)
     await stage.world.keys.demand_election([leader.name, absent.name])
-    assert f"waits for {absent.name}, which must be started or removed" in warning
+    assert f"is waiting for {absent.name}, which must be started or removed" in warning
 
 
 @story()
@@ -358,7 +360,9 @@ async def missed_removal(stage):
     off(stage, absent)
     await trio.sleep(3)
     report = await change(leader, RemoveMember(removed.name))
-    assert f"{absent.name} trusts {removed.name} until it has caught up" in report.warnings
+    assert (
+        f"{absent.name} continues to trust {removed.name} until it has caught up" in report.warnings
+    )
     stage.cut_off(absent)
     absent = await on(stage, absent)
     assert absent.port.trust.accepts(removed.port.shown)

@@ -123,7 +123,7 @@ def test_a_leader_with_a_wrong_clock_voids_no_token():
         first.environment["PYTHONPATH"] = f"{first.directory}:{REPOSITORY}"
         cluster.start()
         raftctl(first, "leader transfer node1")
-        until_found(first, "waits until node4 has joined")
+        until_found(first, "is waiting until node4 has joined")
         late = Node(cluster.directory / "node4", {"name": "node4"})
         site.set_up(CURRENT, late, "join", text=json.loads(added)["token"])
         assert "join" in late.settings

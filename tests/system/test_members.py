@@ -154,7 +154,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused() -> None:
         )
         report = change(cluster, "remove", other.name, may_refuse=True)
         assert report["forcible"]
-        assert f"only {leader.name} answers, and 2 are needed" in report["refused"]
+        assert f"only {leader.name} responds, and 2 are needed" in report["refused"]
         assert sorted(members(cluster)) == ["node1", "node2", "node3"]
         assert change(cluster, "remove", dead.name)["refused"] is None
         assert sorted(members(cluster)) == sorted([leader.name, other.name])

@@ -44,7 +44,7 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
     except ChangeRefused as refusal:
         return msgspec.structs.replace(report, refused=str(refusal))
     if address.are_mixed(new.addresses.values()):
-        reason = "ipc:// addresses work on one host only: give one to all members, or to none"
+        reason = "ipc:// addresses work only within one host: use them for all members or for none"
         return msgspec.structs.replace(report, refused=reason)
     new_voter = _new_voter(change)
     if new_voter is not None and new_voter in new.promotions:
@@ -104,9 +104,9 @@ def _new_voter(change: Change) -> str | None:
 
 def _no_quorum_left(change: Change, after: QuorumReport) -> str:
     who = ", ".join(after.answering) or "none"
-    verb = "answer" if len(after.answering) > 1 else "answers"
+    verb = "respond" if len(after.answering) > 1 else "responds"
     text = (
-        f"the cluster would lose its quorum: of {len(after.voters)} voters only {who} {verb}, and"
+        f"the cluster would lose its quorum: of {len(after.voters)} voters, only {who} {verb}, and"
         f" {after.quorum} are needed"
     )
     if isinstance(change, SetAddress):
@@ -120,10 +120,14 @@ def _about_keys(
     """Return warnings about unresponsive members, in a cluster whose members have own keys."""
     silent = [name for name in new.joined if name in new.keys and not answers(name)]
     if isinstance(change, RemoveMember):
-        return tuple(f"{name} trusts {change.name} until it has caught up" for name in silent)
+        return tuple(
+            f"{name} continues to trust {change.name} until it has caught up" for name in silent
+        )
     voters = [name for name in silent if name in new.voters]
     if voters and _new_voter(change) in new.voters:
-        return (f"the promotion waits for {', '.join(voters)}, which must be started or removed",)
+        return (
+            f"the promotion is waiting for {', '.join(voters)}, which must be started or removed",
+        )
     return ()
 
 
@@ -132,20 +136,21 @@ def _warnings(change: Change, before: QuorumReport, after: QuorumReport) -> tupl
     if after.voters != before.voters and len(after.voters) % 2 == 0:
         count = len(after.voters)
         found.append(
-            f"{count} voters tolerate no more failures than {count - 1}:"
-            f" {count - 1} or {count + 1} are better"
+            f"{count} voters tolerate no more failures than {count - 1};"
+            f" use {count - 1} or {count + 1} voters"
         )
     if after.may_fail < before.may_fail:
         nodes = "nodes" if after.may_fail > 1 else "node"
         found.append(
-            f"{after.may_fail or 'no'} further {nodes} may fail after this (now: {before.may_fail})"
+            f"{after.may_fail or 'no'} further {nodes} may fail after this change"
+            f" (currently {before.may_fail})"
         )
     silent = [name for name in after.voters if name not in after.answering]
     if silent and not isinstance(change, SetAddress):
-        found.append(f"no answer from {', '.join(silent)} now")
+        found.append(f"currently no response from {', '.join(silent)}")
     if isinstance(change, SetAddress):
         found.append(
-            f"{change.name} must listen there too: write the address into its configuration, and"
-            " restart it"
+            f"{change.name} must also listen on the new address: set it in the node's configuration"
+            " file, and restart the node"
         )
     return tuple(found)

@@ -245,7 +245,7 @@ class Degradation:
         with suppress(NotLeader, Busy, TransferRefused):
             self._core.raft.transfer_leadership(successor, reason, resign=True)
             about = events.fields(term=self._state.current_term, peer=successor)
-            log.warning("%s steps down, because %s", self._state.name, cause, extra=about)
+            log.warning("%s is stepping down because %s", self._state.name, cause, extra=about)
             self._health.backoff.begin(cause)
 
 

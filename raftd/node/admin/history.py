@@ -55,7 +55,7 @@ class History:
         try:
             await self._snapshots.take()
         except SnapshotFailed as error:
-            raise Refused(f"no snapshot was taken: {error}") from error
+            raise Refused(f"cannot take a snapshot: {error}") from error
         if not self.snapshots():
             raise Refused("no entry has been applied yet")
         return self.snapshots()[0]

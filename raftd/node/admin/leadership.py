@@ -56,8 +56,8 @@ timeouts. raftd.node.peers.contacts sends at least one per timeout."""
 Reason = Literal["priority", "stuck", "unreachable"]
 _REASONS: dict[Reason, str] = {
     "priority": "{other} has a higher priority than {own}",
-    "stuck": "{own} cannot apply its entries, and {other} can",
-    "unreachable": "a majority answers {own}, but cannot connect to it",
+    "stuck": "{own} cannot apply its entries, but {other} can",
+    "unreachable": "a majority responds to {own} but cannot connect to it",
 }
 
 
@@ -104,13 +104,11 @@ class Leadership:
         reports = await self._ask_voters(min(ASK_TIMEOUT, timeout / 2))
         report = reports.get(target or "")
         if report is not None and report.drained:
-            raise Refused(
-                f"{target} is drained: first let it lead again with `raftctl undrain {target}`"
-            )
+            raise Refused(f"{target} is drained; run `raftctl undrain {target}` first")
         if report is not None and report.priority == 0 and not report.failures:
             raise Refused(
-                f"{target} has priority 0, so it leads only as a last resort; raise `priority` in"
-                " its configuration"
+                f"{target} has priority 0, so it becomes the leader only as a last resort; raise"
+                " `priority` in its configuration file"
             )
         return TransferResponse(await transfers.hand_over(self._core, target, timeout))
 
@@ -214,11 +212,11 @@ class Leadership:
         """Transfer leadership. That briefly blocks writes, so each failure doubles the delay before
         the next attempt."""
         own = self._state.name
-        log.info("%s: handing leadership over", _REASONS[reason].format(own=own, other=name))
+        log.info("transferring leadership: %s", _REASONS[reason].format(own=own, other=name))
         try:
             await transfers.hand_over(self._core, name, self._timeout, reason)
         except CallFailed as error:
-            log.info("%s could not hand over: %s", own, error)
+            log.info("%s could not transfer leadership: %s", own, error)
             self._pause_longer()
         else:
             self._back_off = self._timeout
@@ -254,7 +252,7 @@ class Leadership:
             try:
                 await ask(self._peers, name, request, DrainResponse, timeout)
             except NoQuorum as error:  # it cannot be reached, but the others may have a quorum
-                raise Refused(f"{name} does not answer: repeat this when it is back") from error
+                raise Refused(f"{name} does not respond; try again when it is back") from error
         else:
             raise NoSuchMember(f"there is no member {name}")
         return name
@@ -271,12 +269,15 @@ class Leadership:
         reports = await self._ask_voters(min(ASK_TIMEOUT, timeout / 2)) if drained else {}
         has_successor = any(report.rank for report in reports.values())
         if drained and not request.force and not has_successor:
-            raise Refused(f"no other voter can lead now: {name} would have to, although drained")
+            raise Refused(
+                f"no other voter can become the leader now, so {name} would have to be the leader"
+                " even while drained"
+            )
         standing = msgspec.structs.replace(disk.standing, drained=drained)
         try:
             await self._core.scheduler.in_thread(disk.note_standing, standing)
         except DiskFull as error:
-            raise Refused(f"cannot save this: {error}") from error
+            raise Refused(f"cannot save the drain state: {error}") from error
         log.info("%s is %s", name, "drained" if drained else "no longer drained")
         self._core.health.update()
         self.drain_changed.unpark_all()

@@ -157,7 +157,7 @@ class Members:
         with trio.move_on_at(deadline):
             await self._its_turn(state)
         if state.role is not Role.LEADER:
-            raise NoQuorum("this node no longer leads")
+            raise NoQuorum("this node is no longer the leader")
         report = self._assess(change)
         if dry_run or _is_refused(report, force):
             return report
@@ -173,7 +173,7 @@ class Members:
             await self._wait(index, term, change)
         if waited.cancelled_caught:
             raise OutcomeUnknown(
-                f"the change of members in entry {index} was not committed in time"
+                f"timed out waiting for the membership change in entry {index} to be committed"
             )
         if isinstance(change, SetAddress) and change.name == state.name:
             # The others cannot ask this node for anything until it listens at its new address.
@@ -198,8 +198,9 @@ class Members:
         """Raise Refused if others cannot connect to this node, as in a single-node cluster."""
         if not (self._core.settings.listens and state.configuration.addresses.get(state.name)):
             raise Refused(
-                f"{state.name} does not listen for other nodes: run `raftctl members set-address"
-                f" {state.name} ADDRESS`, write the same into its configuration, and restart it"
+                f"{state.name} is not listening for other nodes: run `raftctl members set-address"
+                f" {state.name} ADDRESS`, set the same address in its configuration file, and"
+                " restart it"
             )
 
     async def _its_turn(self, state: View) -> None:
@@ -273,7 +274,8 @@ def checked(change: Change) -> Change:
                 return SetAddress(change.name, settings.dialable_url(change.address))
             case RevokeCertificates(revoked) if len(revoked) > revocation.MAX_BYTES:
                 raise Refused(
-                    f"the list has {len(revoked)} bytes; it may have {revocation.MAX_BYTES}"
+                    f"the revocation list is too large: {len(revoked)} bytes (the limit is"
+                    f" {revocation.MAX_BYTES})"
                 )
             case PromoteMember() | DemoteMember() | RemoveMember() | RevokeCertificates():
                 return change

@@ -53,12 +53,10 @@ class Reseeding:
         """Replace this node's state. Raises Refused, and then changes nothing."""
         state = self._state
         if state.role is Role.LEADER:
-            raise Refused(
-                f"{state.name} leads; first hand leadership over: raftctl leader transfer"
-            )
+            raise Refused(f"{state.name} is the leader; run `raftctl leader transfer` first")
         if state.contradiction is not None:
             raise Refused(
-                f"{state.contradiction}; a new state does not repair the log: replace this member"
+                f"{state.contradiction}; reseeding cannot repair the log, so replace this member"
             )
         if state.leader is None:
             raise Refused("there is no leader to copy the state from")
@@ -75,7 +73,7 @@ class Reseeding:
                     await self._in_thread(self._disk.remove_snapshot, path)
             await self._restore(metadata)
         log.warning(
-            "replaced the state by that of %s, up to entry %d",
+            "replaced the state with a copy from %s, up to entry %d",
             state.leader,
             metadata.last_included_index,
         )
@@ -86,9 +84,9 @@ class Reseeding:
         adopted = await self._snapshots.adopt(path, metadata)
         if adopted.checksum != metadata.checksum:
             raise Refused(
-                f"this node has a snapshot up to entry {adopted.last_included_index} already, and"
-                f" the leader's ends at {metadata.last_included_index}; try again when more has"
-                " been written"
+                f"this node already has a snapshot up to entry {adopted.last_included_index}, and"
+                f" the leader's snapshot ends at entry {metadata.last_included_index}; try again"
+                " after more writes"
             )
 
     async def _restore(self, metadata: SnapshotMetadata) -> None:
@@ -100,7 +98,7 @@ class Reseeding:
         try:
             await self._applier.restore(file, metadata.last_included_index)
         except StorageError as error:
-            raise Refused(f"cannot replace the state by the leader's: {error}") from error
+            raise Refused(f"cannot replace the state with the leader's: {error}") from error
 
     async def _fetch(self, leader: str, path: Path) -> SnapshotMetadata:
         size = self._state.settings.snapshot_chunk_bytes
@@ -134,14 +132,14 @@ class Reseeding:
             except CallFailed as error:
                 reason = str(error)
                 break
-        raise Refused(f"cannot copy the state of {leader}, the leader: {reason}")
+        raise Refused(f"cannot copy the state from the leader, {leader}: {reason}")
 
     async def _wait_for_commit(self, index: int) -> None:
         with trio.move_on_after(_PIECE_TIMEOUT):
             while self._state.commit_index < index:  # noqa: ASYNC110 - from any update
                 await trio.sleep(0.01)
         if self._state.commit_index < index:
-            raise Refused(f"this node has not heard in time that entry {index} is committed")
+            raise Refused(f"timed out waiting for confirmation that entry {index} is committed")
 
     def handle_fetch(self, request: FetchRequest) -> Promise[FetchResponse]:
         """Send a chunk of this node's state to a member, on the leader."""
@@ -158,16 +156,16 @@ class Reseeding:
     async def _begin(self) -> None:
         """Take a new snapshot to send. Raises Refused, StorageError."""
         if self._state.role is not Role.LEADER:
-            raise Refused("this node no longer leads")
+            raise Refused("this node is no longer the leader")
         try:
             await self._take_newer()
         except SnapshotFailed as error:
-            raise Refused(f"no snapshot was taken: {error}") from error
+            raise Refused(f"cannot take a snapshot: {error}") from error
         reader = await self._in_thread(self._disk.open_snapshot)
         if self._reader is not None:
             self._reader.close()
         self._reader = reader
-        log.info("sending the state to a member that asked for it")
+        log.info("sending the state to a member that is reseeding")
 
     async def _give(self, request: FetchRequest) -> FetchResponse:
         """Return one chunk of the snapshot. Raises Refused, OSError."""
@@ -176,7 +174,7 @@ class Reseeding:
             raise Refused("another node is copying the state now; try again later")
         found = reader.metadata
         if request.offset > found.size:
-            raise Refused(f"its snapshot has {found.size} bytes")
+            raise Refused(f"invalid offset: the snapshot has only {found.size} bytes")
         limit = self._state.settings.snapshot_chunk_bytes
         data = await self._in_thread(reader.read, request.offset, min(request.size, limit))
         if request.offset + len(data) >= found.size and reader is self._reader:
@@ -201,5 +199,7 @@ class Reseeding:
         with trio.move_on_after(_PIECE_TIMEOUT) as waited:
             await self._applier.when_applied(index)
         if waited.cancelled_caught:
-            raise SnapshotFailed(f"entry {index} is not committed: no majority, or a slow one")
+            raise SnapshotFailed(
+                f"entry {index} was not committed in time: a majority is unavailable or slow"
+            )
         await self._snapshots.take()

@@ -26,8 +26,8 @@ from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
 _LOST = (
-    "it lost acknowledged entries, as with an old copy of its data directory: restore the newest"
-    " one, or remove the member and add it again"
+    "it has lost acknowledged entries, for example by running on an old copy of its data directory:"
+    " restore the newest copy, or remove the member and add it again"
 )
 
 
@@ -151,7 +151,7 @@ class Status:
         if state.is_removed:
             return "was removed from the cluster: stop it, and delete its data directory"
         if not state.configuration.members:
-            why = self._examination.warning or "it waits for the leader to find it"
+            why = self._examination.warning or "it is waiting for the leader to contact it"
             return self._refused_by() or f"has not heard from the cluster yet: {why}"
         return None
 
@@ -235,26 +235,29 @@ class Status:
         answering = len(healthy & set(configuration.voters))
         if answering < quorum.size(configuration.voters):
             return (
-                f"no quorum: {answering} of {voters} voters answer,"
+                f"no quorum: {answering} of {voters} voters respond,"
                 f" {quorum.size(configuration.voters)} are needed"
             )
         if leader is None:
             return (
-                f"{own.leader} should lead but does not answer {own.name}"
+                f"{own.leader} is the last known leader but does not respond to {own.name}"
                 if own.leader is not None
-                else "no leader yet: an election is under way"
+                else "no leader yet: an election is in progress"
             )
         if leader.uncommitted_ms and not leader.problem:
             silence = duration(leader.uncommitted_ms)
-            return f"{leader.name} leads but has not committed a write for {silence}"
-        return f"{leader.name} leads but {leader.problem or 'has not reached a majority lately'}"
+            return f"{leader.name} is the leader but has not committed a write for {silence}"
+        return (
+            f"{leader.name} is the leader but"
+            f" {leader.problem or 'has not reached a majority recently'}"
+        )
 
     def _why_not_here(self, leader: str) -> str | None:
         """Return why this node cannot write although the leader works, or None."""
         state = self._state
         is_cut_off = state.leader is None and self._outside() is None
         if is_cut_off and trio.current_time() - self._leaderless_since >= OUTAGE_S:
-            return f"{state.name} does not hear from the leader, {leader}"
+            return f"{state.name} receives no messages from the leader, {leader}"
         if seconds := self._write_test.failing_s:
             return (
                 f"no write through {state.name} has succeeded for {duration(int(seconds * 1000))}"

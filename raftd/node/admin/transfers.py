@@ -30,8 +30,8 @@ async def hand_over(
     if state.leader == target:
         return target
     if waited.cancelled_caught:
-        raise OutcomeUnknown(f"{target} does not lead yet")
-    raise Refused(f"{target} has not taken over in time; {state.leader or 'nobody'} leads")
+        raise OutcomeUnknown(f"{target} has not become the leader yet")
+    raise Refused(f"{target} did not take over in time; {state.leader or 'no node'} is the leader")
 
 
 async def handed_over(core: Core, timeout: float) -> None:

@@ -188,7 +188,7 @@ class Applier:
         try:
             results = await self._insist(partial(self._step, entries))
         except Diverged as error:
-            self._health.distrust_state(f"{error}; `raftctl reseed` replaces it by the leader's")
+            self._health.distrust_state(f"{error}; run `raftctl reseed` to copy the leader's state")
             return
         self._applied(entries[: len(results)], results)
         self._raft.changed()

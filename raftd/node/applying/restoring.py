@@ -27,7 +27,7 @@ def check(machine: StateMachine, path: Path, index: int) -> None:
     except ValueError as error:
         raise SnapshotRejected(str(error)) from error
     if found != index:
-        raise SnapshotRejected(f"it has the state up to entry {found}, not {index}")
+        raise SnapshotRejected(f"it contains the state up to entry {found}, not {index}")
 
 
 def raise_format(disk: Disk, machine: StateMachine, path: Path) -> None:
@@ -51,4 +51,6 @@ def restore(machine: StateMachine, path: Path, index: int) -> None:
             raise DiskFull("copy the snapshot", path, error.errno) from error
         raise StorageFailed("copy the snapshot", path, error.errno or EIO) from error
     if machine.last_applied < index:
-        raise DirectoryDamaged(path, f"it has the state only up to entry {machine.last_applied}")
+        raise DirectoryDamaged(
+            path, f"it contains the state only up to entry {machine.last_applied}"
+        )

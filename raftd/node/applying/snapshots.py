@@ -83,7 +83,7 @@ class Snapshots:
                 try:
                     await self.take()
                 except SnapshotFailed as error:
-                    log.warning("no snapshot was taken: %s", error)
+                    log.warning("cannot take a snapshot: %s", error)
                     await trio.sleep(RETRY_INTERVAL)
                 self._kept_bytes = self._disk.used_bytes
 
@@ -98,7 +98,7 @@ class Snapshots:
         """Take a snapshot of the applied state, unless there is one. Raises SnapshotFailed."""
         async with self.taking:
             if self._core.health.wrong_state is not None:
-                raise SnapshotFailed("the state of this node is wrong: see `raftctl status`")
+                raise SnapshotFailed("this node's state has diverged; see `raftctl status`")
             if self._applier.applied_index > self._disk.snapshot.last_included_index:
                 try:
                     await self._take()
@@ -197,7 +197,7 @@ class Snapshots:
                     self._received.write, snapshot, request.offset, request.data
                 )
             except SnapshotRejected as error:
-                log.warning("received a snapshot that cannot be used: %s; asking again", error)
+                log.warning("received an invalid snapshot: %s; requesting it again", error)
             except (DiskFull, OSError) as error:
                 log.warning("cannot store the leader's snapshot: %s", error)
             await trio.sleep(_PAUSE)

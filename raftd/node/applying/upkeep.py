@@ -42,14 +42,14 @@ class Upkeep:
 
     async def _check(self) -> None:
         """Check the whole state once, because a start reads only a few pages."""
-        await self._try("the state was not checked", self._in_thread, self._machine.check)
+        await self._try("cannot check the state", self._in_thread, self._machine.check)
 
     async def _take_checkpoints(self) -> None:
         while True:
             await self._core.progressed.park()
             await trio.sleep(LOOK_INTERVAL)
             if self._machine.wants_checkpoint(self._core.phase) and not await self._try(
-                "no checkpoint of the state was taken", self._take_checkpoint
+                "cannot checkpoint the state", self._take_checkpoint
             ):
                 await trio.sleep(RETRY_INTERVAL)
 
@@ -68,7 +68,7 @@ class Upkeep:
         except StateLost:
             raise
         except OSError as error:  # usually too many open files: the others compare without this one
-            log.warning("the tables were not hashed: %s", error)
+            log.warning("cannot hash the tables: %s", error)
         else:
             self._marked.set()
 
@@ -76,7 +76,7 @@ class Upkeep:
         while True:
             await self._marked.wait()
             self._marked = trio.Event()
-            await self._try("the tables were not hashed", self._keep_hash, *self._hash)
+            await self._try("cannot hash the tables", self._keep_hash, *self._hash)
 
     async def _keep_hash(self, index: int, compute: Callable[[], int]) -> None:
         value = await self._in_thread(compute)

@@ -40,19 +40,19 @@ class Gathering:
         try:
             response = await self._peers.call(name, ReportRequest(events=True), timeout)
             if not isinstance(response, ReportResponse):
-                return Record(name, (), "refuses the request")
+                return Record(name, (), "refused the request")
             if not response.events:
-                return Record(name, (), "runs raftd 0.1, which keeps no record")
+                return Record(name, (), "runs raftd 0.1, which does not record events")
             return Record(name, msgspec.msgpack.decode(response.events, type=tuple[Event, ...]))
         except PeerRefused as error:
             return Record(name, (), f"refuses this node ({error})")
         except Unreachable:
             return Record(name, (), self._why_silent(name))
         except ValueError:
-            return Record(name, (), "has sent a record that cannot be read")
+            return Record(name, (), "sent an unreadable event record")
 
     def _why_silent(self, name: str) -> str:
         if refusal := self._peers.refused.get(name):
             return f"is refused ({refusal})"
         trouble = self._peers.trouble_with(name)
-        return "does not answer" + (f" ({trouble})" if trouble else "")
+        return "does not respond" + (f" ({trouble})" if trouble else "")

@@ -99,7 +99,7 @@ class Joining:
         if roster is None:
             raise Refused(f"{NO_OWN_KEYS}: see `raftctl members own-keys --help`")
         if state.is_removed or state.name not in state.configuration.keys:
-            raise Refused(f"{state.name} does not take part in the cluster; ask another node")
+            raise Refused(f"{state.name} is not an active member of the cluster; use another node")
         return roster
 
     # ---- guests
@@ -134,7 +134,9 @@ class Joining:
         if keys is not None and keys.certificates:
             return JoinRefused("refused", _used(name, keys.token))
         if request.supports < context_of(self._core.machine).level:
-            return JoinRefused("refused", "the cluster needs a newer raftd; upgrade this host")
+            return JoinRefused(
+                "refused", "the cluster requires a newer version of raftd; upgrade this host"
+            )
         return await self._bind(request, origin)
 
     def _knows(self, name: str, hashed: bytes, roster: Roster) -> bool:
@@ -156,7 +158,7 @@ class Joining:
         if report.refused is not None and not report.already:
             return JoinRefused("refused", report.refused)
         about = events.fields("member-changed", peer=name)
-        log.info("%s has used its token, from %s", name, origin, extra=about)
+        log.info("%s used its join token from %s", name, origin, extra=about)
         with trio.move_on_after(TIMEOUT):
             while (welcome := self._welcome(request)) is None:
                 await self._trusted.changed.wait()
@@ -182,6 +184,6 @@ def _used(name: str, token: Token | None) -> str:
         when = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(token.used_ms // 1000))
         how = f" at {when} from {token.used_from}"
     return (
-        f"{name} joined{how} with another key; if that key is lost, or the token was stolen, run"
-        f" `raftctl members remove {name}` on a member, and add it again"
+        f"{name} already joined{how} with another key; if that key is lost or the token was stolen,"
+        f" run `raftctl members remove {name}` on a member, and add the host again"
     )

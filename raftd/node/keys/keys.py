@@ -106,13 +106,14 @@ class Keys:
         for name in ready:
             if len(ready) == 1 and membership.needs_partner(members, name):
                 return (
-                    f"it is the only voter until a second learner has joined, because two voters"
-                    f" stop if either fails; `raftctl members promote {name}` does not wait"
+                    f"it remains the only voter until a second learner has joined, because a"
+                    " cluster of two voters stops if either fails; to promote the learner now, run"
+                    f" `raftctl members promote {name}`"
                 )
             late = silent & set(membership.unaware(state, changes.promoted(members, name)))
             if late:
                 return (
-                    f"the promotion of {name} waits for {', '.join(sorted(late))}, which must be"
-                    " started or removed"
+                    f"the promotion of {name} is waiting for {', '.join(sorted(late))}, which must"
+                    " be started or removed"
                 )
         return None

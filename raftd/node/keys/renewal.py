@@ -61,7 +61,7 @@ class Renewal:
                 try:
                     reason = await self._step(roster, own.certificates)
                 except (CallFailed, CredentialsError, DiskFull) as error:
-                    reason = f"has failed, and is tried again: {error}"
+                    reason = f"failed and will be retried: {error}"
                 # In a healthy cluster, too, the others need a moment.
                 is_late = reason is not None and pause >= self._timeout / 2
                 self.warning = f"the renewal of its key {reason}" if is_late else None
@@ -94,7 +94,7 @@ class Renewal:
         if new is None or new.certificate not in listed:
             return await self._commit(listed, (keyring.certificate,))
         if late := await self._without(roster):
-            return f"waits for {', '.join(late)}, which must be started or removed"
+            return f"is waiting for {', '.join(late)}, which must be started or removed"
         if (reason := await self._open_token()) is not None:
             return reason
         await self._trusted.save(key=new, next_key=None, since_ms=self._now_ms())
@@ -126,7 +126,7 @@ class Renewal:
             await clocks.refresh(self._core, self._peers)
         for name, keys in self._state.configuration.keys.items():
             if not keys.certificates and keys.token and self._may_be_valid(keys.token):
-                return f"waits until {name} has joined, or its token has expired"
+                return f"is waiting until {name} has joined or its token has expired"
         return None
 
     def _may_be_valid(self, token: Token) -> bool:
@@ -142,7 +142,7 @@ class Renewal:
     async def _commit(self, before: tuple[bytes, ...], after: tuple[bytes, ...]) -> str | None:
         change = SetCertificates(self._state.name, before, after)
         done = await self._members.change(change, dry_run=False, force=True, timeout=self._timeout)
-        return done.refused and f"was refused, and is tried again: {done.refused}"
+        return done.refused and f"was refused and will be retried: {done.refused}"
 
     def _now_ms(self) -> int:
         return int(self._core.wall_clock() * 1000)

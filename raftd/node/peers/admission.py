@@ -34,7 +34,7 @@ from raftd.storage.disk import DiskFull, PeerIdentity, life, membership_index
 from raftd.wire.client_messages import ClientRequest, ReportRequest
 from raftd.wire.codec import Envelope
 
-_WAYS_OUT = "restore the right one, or remove the member and add it again"
+_WAYS_OUT = "restore the correct directory, or remove the member and add it again"
 MAX_TERMS_AHEAD = 1 << 32
 """A gap this large would take one election per second for more than a century."""
 MAX_PEERS = 256
@@ -96,7 +96,7 @@ class Admission:
         if known is None:
             if self._is_crowded and not self._state.has(sender):
                 raise NotAdmitted(
-                    f"{sender} is not a member, and too many unknown nodes came before it"
+                    f"{sender} is not a member, and too many unknown nodes have already connected"
                 )
             return False
         if envelope.node_id == known.node_id and envelope.incarnation == known.incarnation:
@@ -105,7 +105,7 @@ class Admission:
             return not self._replaces(envelope, known)
         if envelope.node_id != known.node_id:
             raise NotAdmitted(
-                f"{sender} came back with another node id, so its data directory was wiped:"
+                f"{sender} returned with a different node ID, so its data directory was wiped:"
                 f" {_WAYS_OUT}"
             )
         raise NotAdmitted(f"{sender} was started on an old copy of its data directory: {_WAYS_OUT}")
@@ -142,24 +142,25 @@ class Admission:
         own, sender = self._disk.identity, envelope.sender
         if sender != expected:
             raise NotAdmitted(
-                f"{sender} answers at the address of {expected}: check the addresses of both"
+                f"{sender} responds at the address of {expected}: check the addresses of both nodes"
             )
         if envelope.cluster_id != own.cluster_id:
             if different := cluster_id.difference(own.cluster_id, envelope.cluster_id):
                 raise NotAdmitted(
                     f"{own.name} and {sender} {different}: keep the nodes that have a leader, and"
-                    " restore the others again in the same way as those"
+                    " restore the others again in the same way"
                 )
             raise NotAdmitted(
-                f"{sender} belongs to another cluster: compare [members] and the cluster id of"
-                " `raftctl status` on both"
+                f"{sender} belongs to another cluster: compare [members], and the cluster ID in"
+                " `raftctl status`, on both nodes"
             )
         if envelope.recipient != own.name:
             raise NotAdmitted(
-                f"{sender} expects {envelope.recipient} here, not {own.name}: check the addresses"
+                f"{sender} expects {envelope.recipient} at this address, not {own.name}: check the"
+                " addresses"
             )
         if sender == own.name:
-            raise NotAdmitted(f"another node is called {sender} too: give each its own name")
+            raise NotAdmitted(f"another node is also named {sender}: give each node a unique name")
         if envelope.recipient_id not in {b"", own.node_id}:
             self._check_own_id(sender, membership_index(envelope.recipient_id))
         self._check_membership(envelope)
@@ -182,13 +183,13 @@ class Admission:
         own = self._disk.identity
         if known_since == own.membership_index:
             raise OtherIdExpected(
-                f"{sender} knows {own.name} by another node id, so this data directory was wiped:"
-                f" {_WAYS_OUT}"
+                f"{sender} knows {own.name} by a different node ID, so this data directory was"
+                f" wiped: {_WAYS_OUT}"
             )
         if known_since > own.membership_index:
             raise Replaced(
-                f"{sender} knows a newer {own.name}, a member since entry {known_since}: this one"
-                " was replaced",
+                f"{sender} knows a newer {own.name}, which was added in entry {known_since}: this"
+                " node was replaced",
                 known_since,
             )
 
@@ -200,8 +201,8 @@ class Admission:
         if isinstance(message, Response):
             if not state.counts(sender, since):
                 raise NotAdmitted(
-                    f"the {sender} that answers is a member since entry {since}, and not the one"
-                    " that this node knows"
+                    f"the responding {sender} was added in entry {since}, and is not the member"
+                    " that this node knows by that name"
                 )
             return
         is_removed = state.has_removed(sender, since)
@@ -251,8 +252,8 @@ class Admission:
         own = self._state.current_term
         if term > own + MAX_TERMS_AHEAD:
             raise NotAdmitted(
-                f"{envelope.sender} sent the impossible term {term} (now: {own}): its message is"
-                " damaged or forged"
+                f"{envelope.sender} sent the impossible term {term} (the current term is {own}):"
+                " its message is corrupt or forged"
             )
 
 

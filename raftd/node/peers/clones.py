@@ -115,9 +115,9 @@ class Clones:
         state = self._core.state
         address = state.configuration.addresses.get(state.name, "its address")
         return (
-            f"{self._core.disk.path} is a copy: {peer} reaches another {state.name} with the same"
-            f" data at {address}. To make this host a member of its own, delete that directory and"
-            f" use `raftctl members add`; to move {state.name} here, stop the other one first"
+            f"{self._core.disk.path} is a copy: {peer} can reach another {state.name} with the same"
+            f" data at {address}. To add this host as a separate member, delete that directory and"
+            f" run `raftctl members add`; to move {state.name} here, stop the other instance first"
         )
 
     # ---- on a member, and on the node at the registered address
@@ -140,7 +140,7 @@ class Clones:
             return CloneResponse("none")
         if answer.start == "other":
             origin = origin or "an unknown address"
-            log.warning("a copy of %s has started at %s, and stops itself", sender, origin)
+            log.warning("a copy of %s has started at %s and will stop itself", sender, origin)
             self.on_found(sender, origin)
         return answer
 

@@ -146,8 +146,8 @@ class Exchange:
 
     def _drop(self, key: tuple[str, int]) -> None:
         """Refuse a request that the algorithm has not answered, because the disk hangs. Without a
-        response, the sender would take the connection for dead."""
-        self._unanswered.pop(key)[1].set(failed(Busy("the request waits for a write to the disk")))
+        response, the sender would assume that the connection is dead."""
+        self._unanswered.pop(key)[1].set(failed(Busy("the request is waiting for a disk write")))
 
 
 def _answer_for_client(
@@ -161,7 +161,7 @@ def _answer_for_client(
     elif isinstance(error, CallFailed):
         answer.set(failed(error))
     else:
-        log.error("cannot answer a %s", type(message).__name__, exc_info=error)
+        log.error("cannot handle a %s", type(message).__name__, exc_info=error)
         answer.set(None)
 
 

@@ -104,8 +104,8 @@ class Peers:
         """Return why this node cannot connect to the member, if that is known."""
         if not self._state.configuration.has_joined(name):
             return (
-                f"has not joined: run `raftd join` there; `raftctl members token {name}` prints a"
-                " new token"
+                f"has not joined: run `raftd join` on that host; `raftctl members token {name}`"
+                " prints a new token"
             )
         return self._network.trouble_with(name)
 
@@ -149,7 +149,7 @@ class Peers:
             else:
                 trace("from", peer, envelope.message)
                 if not self.trusted.vouches_for_answer(peer, envelope):
-                    answer.fail(Unreachable(f"{peer} shows the certificate of another member"))
+                    answer.fail(Unreachable(f"{peer} presented the certificate of another member"))
                 elif self._is_known(envelope, peer):
                     self.refused_by.pop(peer, None)
                     answer.set(envelope.message)
@@ -171,7 +171,7 @@ class Peers:
             await self.clones.clear(peer)
         left = deadline - trio.current_time()
         if left <= 0 or not self.clones.may_call(peer):
-            why = self.trouble_with(peer) or "it does not answer"
+            why = self.trouble_with(peer) or "it does not respond"
             raise Unreachable(f"{peer} is not connected: {why}", sent=False)
         return await self.call(peer, message, left, bulk=bulk)
 
@@ -247,7 +247,9 @@ class Peers:
             return Promise.done(None)
         trace("from", envelope.sender, envelope.message)
         if not self.trusted.vouches(certified, envelope):
-            self._refuse(None, f"a node without its certificate claims to be {envelope.sender}")
+            self._refuse(
+                None, f"a node claims to be {envelope.sender} without that member's certificate"
+            )
             return Promise.done(None)
         if isinstance(envelope.message, CloneRequest):
             origin = self._network.caller()
@@ -347,7 +349,7 @@ class Peers:
                     msgspec.structs.replace(standing, removed_at=removed_at),
                 )
             except DiskFull as error:
-                self._say("", f"cannot save that this node was removed: {error}")
+                self._say("", f"cannot record that this node was removed: {error}")
         self._raft.removed()
 
     def _refused_by(self, peer: str, reason: str) -> None:

@@ -53,8 +53,8 @@ class Versions:
         """Raise NotAdmitted if the last message of `sender` may be from the first release."""
         if self._insists(sender) and sender not in self._exclusive:
             raise NotAdmitted(
-                f"{sender} speaks the protocol of raftd 0.1.0, and this cluster cannot be upgraded"
-                " host by host: stop all nodes, install the same version on all, and start them"
+                f"{sender} uses the protocol of raftd 0.1.0, which does not support a rolling"
+                " upgrade: stop all nodes, install the same version on all, and start them again"
             )
 
     def _insists(self, peer: str) -> bool:

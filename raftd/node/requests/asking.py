@@ -78,7 +78,7 @@ def at_known_leader(
     return ask(peers, state.leader, request, expected, timeout)
 
 
-NO_LEADER = "there is no leader, because no majority of the voters agrees"
+NO_LEADER = "there is no leader, because no majority of the voters has elected one"
 
 
 def ask(
@@ -113,7 +113,7 @@ def _pass_on(
         elif isinstance(message, FailedResponse):
             answer.fail(_ERRORS[message.failure](message.reason))
         else:
-            answer.fail(OutcomeUnknown(f"{node} sent an unexpected answer"))
+            answer.fail(OutcomeUnknown(f"{node} sent an unexpected response"))
 
 
 def attempt(core: Core, function: Callable[..., Awaitable[T]], *args: object) -> Promise[T]:

@@ -101,7 +101,9 @@ class Forwarding:
         """Append a forwarded batch. Fails with NoQuorum, Busy or Refused if this request has no
         effect. An earlier request with the same batch may still have one."""
         if not self._leads(request.term):
-            return Promise.failed(NoQuorum(f"{self._state.name} does not lead term {request.term}"))
+            return Promise.failed(
+                NoQuorum(f"{self._state.name} is not the leader of term {request.term}")
+            )
         if request.term != self._term:
             self._give_up()
             self._term, self._senders = request.term, {}
@@ -137,7 +139,7 @@ class Forwarding:
 
     def _append(self, name: str, sender: _Sender, request: ForwardRequest) -> Answer:
         if self._state.transfer is not None:
-            return Promise.failed(NoQuorum("leadership is being handed over"))
+            return Promise.failed(NoQuorum("a leadership transfer is in progress"))
         size = max(map(len, request.commands), default=0)
         if size > self._size.safe and size > self._size.limit:
             limit = f"at most {self._size.limit} bytes (entry_bytes)"

@@ -116,7 +116,7 @@ class Leases:
 
     def handle_age(self, request: AgeRequest) -> Promise[AgeResponse]:
         if (times := self._count()) is None:
-            return Promise.failed(NoQuorum(f"{self._state.name} does not lead"))
+            return Promise.failed(NoQuorum(f"{self._state.name} is not the leader"))
         voter, now = self._renewals.voter, trio.current_time()
         if request.id in voter.leases:
             return Promise.done(AgeResponse(max(0, int(voter.age(request.id, now) * 1000))))
@@ -179,7 +179,7 @@ class Leases:
             times = self._count()
             if times is not None:
                 return await self._confirm(times, request, sender)
-        raise NoQuorum(f"{self._state.name} could not confirm in time that it leads")
+        raise NoQuorum(f"{self._state.name} could not confirm in time that it is the leader")
 
     async def _confirm(
         self, times: LeaseTimes, request: KeepAliveRequest, sender: str
@@ -234,7 +234,7 @@ class Leases:
         """Return the read index once a majority has confirmed that this node is the leader."""
         confirmed = await self._reads.tickets.ask(request, sender, needs_index=needs_index)
         if confirmed.index is None:
-            raise NoQuorum(f"{self._state.name} no longer leads")
+            raise NoQuorum(f"{self._state.name} is no longer the leader")
         return confirmed.index
 
     async def _look_up(self, ids: Iterable[int], index: int) -> tuple[Lease, ...]:
@@ -259,7 +259,8 @@ class Leases:
             while self._leads(term) and self._state.commit_index < index:
                 await self._core.progressed.park()
             if not self._leads(term):
-                raise NoQuorum(f"{self._state.name} no longer leads")  # it may be another entry
+                # The entry at `index` may be another leader's.
+                raise NoQuorum(f"{self._state.name} is no longer the leader")
 
     def _leads(self, term: int) -> bool:
         return self._state.role is LEADER and self._state.current_term == term

@@ -97,7 +97,7 @@ class Reads:
         Busy, Refused."""
         if len(self.waiting) >= MAX_WAITING and reader.lane is Lane.CLIENTS:
             return Promise.failed(
-                Busy(f"{len(self.waiting)} reads are waiting already; try again later")
+                Busy(f"{len(self.waiting)} reads are already waiting; try again later")
             )
         read = _Read(query, self._scheduler.now + timeout, stale, reader)
         self.waiting[read] = None
@@ -148,7 +148,7 @@ class Reads:
             elif leader is None:
                 error = NoQuorum(NO_LEADER)
             else:
-                error = NoQuorum(f"{leader} could not confirm in time that it still leads")
+                error = NoQuorum(f"{leader} could not confirm in time that it is still the leader")
             read.fail(error)
         return bool(self.waiting)
 
@@ -252,7 +252,7 @@ class Reads:
             return True
         self.waiting.pop(read, None)
         if recipient is None or recipient.is_gone:
-            read.fail(Refused("nobody is waiting for the answer"))
+            read.fail(Refused("the client is no longer waiting for the result"))
         else:
             recipient.when_room(partial(self._resume, read))
         return False
@@ -333,5 +333,5 @@ def _unreadable(error: Exception) -> Refused:
     if isinstance(error, OSError):
         return Refused(f"the state cannot be read: {error}", code=Code.UNAVAILABLE)
     log.error("a read failed unexpectedly", exc_info=error)
-    reason = f"unexpected failure ({type(error).__name__}); the daemon's log has more"
+    reason = f"unexpected failure ({type(error).__name__}); see the daemon's log for details"
     return Refused(reason, code=Code.INTERNAL)

@@ -40,8 +40,8 @@ from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire.client_messages import MAX_FORWARDED
 
-LATE = "no majority has answered in time"
-TOO_MUCH = "earlier writes still wait for a majority (uncommitted_bytes); try again a little later"
+LATE = "timed out waiting for a majority of the voters"
+TOO_MUCH = "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
 
 
 class Writes:
@@ -158,7 +158,7 @@ class Writes:
         try:
             _, term = self._raft.propose([write.payload for write in writes.values()])
         except algorithm.Busy as error:
-            _fail_all(writes, Busy(f"{error}; try again a little later"))
+            _fail_all(writes, Busy(f"{error}; try again later"))
         else:
             self._expect(writes, term)
 
@@ -237,7 +237,9 @@ class Writes:
         try:
             results = self._machine.answers(self._state.name)
         except OSError as error:
-            self._fail_sent(OutcomeUnknown(f"this node cannot read its state, and ends: {error}"))
+            self._fail_sent(
+                OutcomeUnknown(f"this node cannot read its state and is exiting: {error}")
+            )
             self._scheduler.fail(error)
             return
         for each in [each for each in self._sent if each in results]:

@@ -64,12 +64,12 @@ class Renewals:
             lost = await self._majority(self.send("renew", ids, grace=grace))
             gone = tuple(id_ for id_, why in lost.items() if not why)
             return KeepAliveResponse(gone, tuple(pair for pair in lost.items() if pair[1]))
-        raise NoQuorum("no majority of the voters has responded in time")
+        raise NoQuorum("timed out waiting for a majority of the voters")
 
     async def _majority(self, ballot: Ballot) -> dict[int, str]:
         """Return the leases that are lost. Raises NoQuorum."""
         if not await ballot.until(ballot.has_majority):
-            raise NoQuorum("no majority of the voters responds")
+            raise NoQuorum("cannot reach a majority of the voters")
         self._unanswered_since = math.inf
         return ballot.lost
 
