@@ -89,7 +89,13 @@ def _show(stopped: Stopped, found: Survey, loaded: Found | None) -> None:
         click.echo()
         for note in loaded.recovery.notes:
             click.echo(f"The next start will report: {offline.clean(note)}.")
-        click.echo("No corruption found: all checksums are valid, and the node can start.")
+        outlook = "and the node can start"
+        if found.document is not None and found.document.lost is not None:
+            outlook = (
+                "but the node cannot start, because a repair removed log entries. Remove the member"
+                " and add it again, or run `raftd recover` if the other members are lost"
+            )
+        click.echo(f"No corruption found: all checksums are valid, {outlook}.")
 
 
 def _identity_rows(found: Survey) -> list[tuple[str, str]]:

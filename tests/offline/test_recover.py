@@ -48,7 +48,9 @@ def test_repair_asks_before_it_removes_entries(damaged: Path) -> None:
     done = raftd("repair", damaged, "--yes", plan_hash(shown.stderr))
     assert done.exit_code == 0
     assert list(damaged.glob("set-aside-*/*.seg*"))
-    assert raftd("inspect", damaged).exit_code == 0
+    inspected = raftd("inspect", damaged)
+    assert inspected.exit_code == 0
+    assert "the node cannot start, because a repair removed log entries" in inspected.stdout
     with pytest.raises(DirectoryMismatch, match="cannot rejoin"):
         reopen(damaged)
     kept = re.search(r"up to (\d+) of term", recover(damaged))
