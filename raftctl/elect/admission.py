@@ -113,18 +113,18 @@ def _not_electable(graph: Graph, name: str) -> str | None:
     unit = graph[name]
     if (real := graph.real_name(name)) != name:  # each name has its own lock
         return (
-            f"{name} is another name of {real}: use {service_for(real)} on all hosts, with"
+            f"{name} is an alias of {real}: use {service_for(real)} on all hosts, with"
             f" `systemctl disable --now {service_for(name)} {real}` and"
             f" `systemctl enable --now {service_for(real)}`"
         )
     if unit.ends_by_itself:
         return (
-            f"{name} ends when its work is done (Type=oneshot), so it would start again and again."
-            f" To run it once for all hosts: `raftctl once --install {name} --every TIME`"
+            f"{name} exits when its work is done (Type=oneshot), so it would restart endlessly. To"
+            f" run it once for all hosts, use `raftctl once --install {name} --every TIME`"
         )
     is_system = name.endswith(".target") and not unit.is_enabled and graph.starts_at_boot(name)
     if is_system or name.startswith(("raftd@", "raftd.target")):
-        return f"each host needs {name} for itself: elect a service, or a target of your own"
+        return f"{name} must run on every host: elect a service, or a target of your own"
     return None
 
 
@@ -136,21 +136,22 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
         )
     if shared == name:
         return (
-            f"{name} already moves with {other}:"
+            f"{name} already moves with {other}: run"
             f" `systemctl disable --now {service_for(name)}` on all hosts"
         )
     if lock_names(shared) & lock_names(other):
         return (
-            f"{name} brings {shared} along, but {service_for(other)} would give it to another"
-            f" host: `systemctl disable --now {service_for(other)}` on all hosts, {_then(name)}"
+            f"the set of {name} includes {shared}, but {service_for(other)} would give it to"
+            f" another host: run `systemctl disable --now {service_for(other)}` on all hosts,"
+            f" {_then(name)}"
         )
     if graph[f"{AGENT}{name.removesuffix('.service')}.service"].is_active:
         name, other = sorted((name, other))  # both run, and must get the same advice
     return (
-        f"{name} and {other} both need {shared}, so two hosts could have it. To move them together,"
-        f" on all hosts: `systemctl disable --now {service_for(name)}`, add PartOf={other} under"
-        f" [Unit] with `systemctl edit {name}`, `systemctl add-wants {other} {name}`, and"
-        f" `systemctl restart {service_for(other)}`"
+        f"{name} and {other} both need {shared}, so it could run on two hosts. To move them"
+        f" together, on all hosts: run `systemctl disable --now {service_for(name)}`, add"
+        f" PartOf={other} under [Unit] with `systemctl edit {name}`, and then run"
+        f" `systemctl add-wants {other} {name}` and `systemctl restart {service_for(other)}`"
     )
 
 
@@ -198,7 +199,7 @@ def _enabled(graph: Graph, members: Sequence[Member]) -> tuple[str, str] | None:
     listed = " and ".join(enabled)
     return (
         f"{listed} {'are' if enabled[1:] else 'is'} enabled, {_UNGUARDED}: {steps}",
-        f"each host would start {listed} at boot: {steps}, {_then(root)}",
+        f"each host would start {listed} at boot: run {steps}, {_then(root)}",
     )
 
 

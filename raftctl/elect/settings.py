@@ -107,7 +107,7 @@ def load(name: str) -> Settings:
         from raftd import toml_file  # noqa: PLC0415 - most units have no file
 
         if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
-            sentence = f"others than root can change {path}: use `chown root` and `chmod 644`"
+            sentence = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
             raise Failure(sentence, ExitCode.USAGE)
         return _settings(toml_file.decode(toml_file.read(path)))
     except FileNotFoundError:
@@ -197,7 +197,7 @@ def _is_address(kind: str, text: str) -> bool:
 
 def _check_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
     if unknown := sorted(table.keys() - set(names)):
-        raise ValueError(f"there is no setting {unknown[0]!r}{where}, only {', '.join(names)}")
+        raise ValueError(f"unknown setting {unknown[0]!r}{where}: use one of {', '.join(names)}")
 
 
 def _seconds(table: Mapping[str, Any], key: str, usual: float, low: float, high: float) -> float:

@@ -80,7 +80,7 @@ def test_the_alias_of_a_disabled_unit_leads_to_its_real_name(host):
     install(host, {"app.service": f"{SLEEPS}[Install]\nAlias=nick.service\n"})
     host.sh("! systemctl enable --now raftd-elect@nick || systemctl is-failed raftd-elect@nick")
     advice = host.run("raftctl", "units", "show", "nick", check=False).stderr
-    assert "another name of app.service" in advice
+    assert "an alias of app.service" in advice
     for command in advice.split("`")[1::2]:
         host.sh(command)
     host.until("systemctl is-active app")

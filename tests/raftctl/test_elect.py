@@ -60,7 +60,7 @@ def host(systemctl: Path) -> Iterator[Host]:
         (APP.replace("loaded", "masked"), 6, "app.service cannot be started, because it is masked"),
         (APP.replace("disabled", "enabled"), 6, "`systemctl disable app.service`"),
         (f"{APP}Type=oneshot\n", 6, "`raftctl once --install app.service --every TIME`"),
-        (APP.replace("app", "main"), 6, "app.service is another name of main.service: use raftd-"),
+        (APP.replace("app", "main"), 6, "app.service is an alias of main.service: use raftd-"),
         ("", 1, "systemd does not respond"),
     ],
 )

@@ -92,7 +92,7 @@ def test_the_check_of_a_set_of_addresses_also_runs_on_standbys(load, text, units
         ("[check]\ntcp = 1\nfence = true", "fence must come before"),
         ("max_crashes = -1", "max_crashes must be a whole number from 0 to 100"),
         ("crash_window = 1", "crash_window must be from 5"),
-        ("tll = 3", "no setting 'tll'"),
+        ("tll = 3", "unknown setting 'tll'"),
         ('ttl = "61s"', "ttl must be from 1 to 60"),
         ("ttl = nan", "ttl must be from 1 to 60"),
         ("ttl = true", "ttl: "),
@@ -111,7 +111,7 @@ def test_a_wrong_setting_is_named_with_its_file(load, text, words):
 
 
 def test_root_runs_no_command_that_others_could_have_written(load):
-    with pytest.raises(Failure, match="others than root"):
+    with pytest.raises(Failure, match="writable by non-root users"):
         load('[check]\ncommand = "true"', mode=0o664)
 
 
