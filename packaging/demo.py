@@ -27,7 +27,7 @@ BIN = Path(sys.executable).parent
 
 
 class Unexpected(Exception):
-    """A step has another result than expected; the message says which."""
+    """A step had an unexpected result, which the message describes."""
 
 
 def main() -> int:
@@ -137,13 +137,13 @@ class Demo:
         return text
 
     def status(self, node: str) -> dict[str, Any]:
-        """Return the status of the cluster, or nothing if there is no answer."""
+        """Return the status of the cluster, or an empty dictionary if raftctl fails."""
         done = self.raftctl(node, "-o", "json", "status")
         status: dict[str, Any] = json.loads(done.stdout) if done.returncode == 0 else {}
         return status
 
     def leadership(self, nodes: tuple[str, ...]) -> dict[str, Any]:
-        """Wait until one of `nodes` leads and the cluster accepts writes. Returns the status."""
+        """Wait until one of `nodes` is the leader and writes are accepted. Return the status."""
         found: dict[str, Any] = {}
 
         def led() -> bool:

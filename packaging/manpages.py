@@ -1,8 +1,8 @@
-"""Makes the manual pages from the commands, the settings and the texts in packaging/man.
+"""Generates the manual pages from the commands, the settings and the templates in packaging/man.
 
     python3 packaging/manpages.py DIRECTORY
 
-This writes raftd.8, raftctl.1, raftd.toml.5 and raftd-unit.toml.5. A line @NAME@ in a text is
+This writes raftd.8, raftctl.1, raftd.toml.5 and raftd-unit.toml.5. A line @NAME@ in a template is
 replaced by options, commands, exit statuses or settings, which come from the code or the manual.
 """
 
@@ -72,7 +72,7 @@ def raftctl_options() -> Iterator[str]:
 
 
 def _context(command: click.Command, path: str) -> click.Context:
-    """A command keeps the names of its help option from the first context that asks for them."""
+    """Return a context with both help options. A command caches the names of its first context."""
     return click.Context(command, info_name=path, help_option_names=["-h", "--help"])
 
 
@@ -167,7 +167,7 @@ def settings() -> Iterator[str]:
 
 
 def unit_file() -> Iterator[str]:
-    """Yield the page of the manual, without its title and the targets of its links."""
+    """Yield docs/unit-file.md as roff, without its title and the targets of its links."""
     text = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", UNIT_FILE.read_text(encoding="utf-8"))
     for block in re.findall(r"```.*?```|\S.*?(?=\n\n|\Z)", text, re.DOTALL)[1:]:
         lines = block.replace("`", "").strip().splitlines()

@@ -1,3 +1,3 @@
-"""raftd: a Raft consensus daemon for ordinary Linux hosts."""
+"""raftd: a high-availability cluster manager with a Raft-replicated key-value store."""
 
 __version__ = "0.4.0"

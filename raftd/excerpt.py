@@ -1,4 +1,4 @@
-"""`excerpt`: shows the place of a syntax error in a file that a person has written."""
+"""Shows the location of a syntax error in a hand-written file."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ _AROUND = 50
 
 
 def excerpt(text: str, line: int, column: int) -> str:
-    """A phrase with the line, safe for a terminal. It names a character that is invisible, or only
-    looks like the right one. `line` and `column` count from 1."""
+    """Return a phrase that quotes the line and is safe to print on a terminal.
+
+    The phrase identifies a character that is invisible or only resembles the correct one. `line`
+    and `column` count from 1."""
     whole = text.split("\n")[line - 1].removesuffix("\r").replace("\t", " ")
     begin, end = max(0, column - _AROUND), column + _AROUND
     shown = "".join(c if c.isprintable() else f"<U+{ord(c):04X}>" for c in whole[begin:end])
@@ -20,5 +22,5 @@ def excerpt(text: str, line: int, column: int) -> str:
 
 
 def character(char: str) -> str:
-    """As in "U+00A0 NO-BREAK SPACE"."""
+    """Return the code point and name of a character, such as "U+00A0 NO-BREAK SPACE"."""
     return f"U+{ord(char):04X} {unicodedata.name(char, '(not printable)')}"

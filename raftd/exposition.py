@@ -1,4 +1,4 @@
-"""Metrics as the socket has them (`Metric`), and in Prometheus' text format (`as_text`).
+"""Converts metrics from the socket's format (`Metric`) to the Prometheus text format (`as_text`).
 
 Only the metrics port and `raftctl metrics` load this module. Others import its types for mypy.
 """

@@ -1,7 +1,7 @@
-"""A reserve of open files for the node itself, when connections have used up all others.
+"""Reserves file descriptors for the node itself, in case connections use up all others.
 
-Each connection needs one of the files that the process may open (getrlimit(2)). Connections are
-limited by the soft limit. `from_reserve` and `patiently` may exceed it.
+Each connection needs one file descriptor (getrlimit(2)). Connections are bound by the soft limit.
+`from_reserve` and `patiently` may exceed it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TypeVar
 log = logging.getLogger("raftd.daemon")
 
 RESERVE = 32
-"""Files between the soft and the hard limit, at least."""
+"""The minimum number of file descriptors between the soft and the hard limit."""
 OUT_OF_FILES = (EMFILE, ENFILE)
 """The process or the whole system has too many open files. This is temporary."""
 RETRY_INTERVAL = 0.1
@@ -62,7 +62,7 @@ def limit(count: int) -> int:
 
 
 def from_reserve(call: Callable[..., T], *args: object) -> T:
-    """Return `call(*args)`, which opens a file. If no file is left, it uses the reserve."""
+    """Return `call(*args)`, which opens a file. Use the reserve if no descriptor is free."""
     try:
         return call(*args)
     except OSError as error:

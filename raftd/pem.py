@@ -6,7 +6,7 @@
 * Text outside the blocks is ignored, whatever its encoding, and so are blocks of other kinds.
 * A byte order mark, CRLF, trailing whitespace and the length of lines make no difference.
 * A block with other text before its BEGIN marker, such as "#", is a comment.
-* A damaged block is an error. Skipping it could silently drop a revocation list.
+* A corrupt block is an error. Skipping it could silently drop a revocation list.
 
 Unlike OpenSSL, they also read an intact block that is indented or has lost its line breaks.
 This module uses only the standard library, because raftctl imports it, too.
@@ -60,7 +60,7 @@ class Block(NamedTuple):
 def extract(data: bytes, kind: str, *optional: str) -> str:
     """Return the blocks of these kinds in canonical form, and nothing else from the file.
 
-    Raises PemError if one of those blocks is damaged, or if there is no block of the first `kind`.
+    Raises PemError if one of those blocks is corrupt, or if there is no block of the first `kind`.
     """
     text = data.decode(errors="replace")
     found = blocks(text, kind)
@@ -71,7 +71,7 @@ def extract(data: bytes, kind: str, *optional: str) -> str:
 
 
 def blocks(text: str, kind: str) -> list[Block]:
-    """Return the blocks of one kind, in their order. Raises PemError if one of them is damaged."""
+    """Return the blocks of one kind, in their order. Raises PemError if one of them is corrupt."""
     return [*_blocks(text.replace("\r\n", "\n").replace("\r", "\n"), kind)]
 
 

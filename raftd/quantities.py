@@ -1,7 +1,7 @@
-"""`duration_s` and `size_bytes`: read durations and sizes as people type them.
+"""Parses and formats durations and sizes, for command lines and configuration files.
 
-Command lines and configuration files share them. The caller checks the range. `duration` and `size`
-write them for people.
+`duration_s` and `size_bytes` parse them, and the caller checks the range. `duration` and `size`
+format them for display.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ _DURATIONS = ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s
 
 
 def duration_s(text: str, unit: str = "s") -> float:
-    """The seconds of a time span as in systemd.time(7): "90", "1.5h", "1h 30min", "2hours".
+    """Parse a systemd.time(7) time span into seconds: "90", "1.5h", "1h 30min", "2hours".
 
     A number without a unit has `unit`. Letter case does not matter, except that M is months.
-    Raises ValueError with a sentence.
+    Raises ValueError with a message for the user.
     """
     rest = text.strip()
     total_us = 0
@@ -59,10 +59,10 @@ def duration_s(text: str, unit: str = "s") -> float:
 
 
 def size_bytes(text: str) -> int:
-    """The bytes of "4096", "64MiB" or "1.5 G", in any letter case.
+    """Parse a size such as "4096", "64MiB" or "1.5 G" into bytes, ignoring letter case.
 
     M and MiB are powers of 1024, as in systemd; MB is a power of 1000. Raises ValueError with a
-    sentence.
+    message for the user.
     """
     match = re.fullmatch(rf"{_NUMBER}\s*([a-z]*)", text.strip().lower())
     if match is None or match[3] not in _SIZES or (match[2] and _SIZES[match[3]] == 1):
@@ -71,7 +71,7 @@ def size_bytes(text: str) -> int:
 
 
 def size(count: int) -> str:
-    """A number of bytes: "512 B", "1.5 MiB"."""
+    """Format a number of bytes: "512 B", "1.5 MiB"."""
     if count < 1024:
         return f"{count} B"
     amount = float(count)
@@ -83,7 +83,7 @@ def size(count: int) -> str:
 
 
 def duration(milliseconds: int) -> str:
-    """Two units at most: "0.2 s", "12 s", "3 min 5 s", "3 h 12 min", "4 d 3 h"."""
+    """Format a duration with at most two units: "0.2 s", "12 s", "3 min 5 s", "4 d 3 h"."""
     milliseconds = max(0, milliseconds)
     if milliseconds < 10_000:
         return f"{milliseconds / 1000:.1f} s"
@@ -97,7 +97,7 @@ def duration(milliseconds: int) -> str:
 
 
 def _scaled(number: re.Match[str], factor: int) -> int:
-    """With integers, because 1.1 * 3600 is not 3960."""
+    """Multiply the matched number by `factor` with integers: in floats, 1.1 * 3600 is not 3960."""
     fraction = number[2] or ""
     return int(number[1] + fraction) * factor // int(10 ** len(fraction))
 

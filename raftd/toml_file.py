@@ -1,6 +1,6 @@
-"""`read` and `decode`: a TOML file that a person has written, for a node or for an elected unit.
+"""Reads and decodes the hand-written TOML file of a node or an elected service.
 
-Both raise ValueError with a sentence that follows the name of the file.
+`read` and `decode` raise ValueError with a message that is worded to follow the file name.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _KEY = re.compile(r"""\s*("[^"]*"|'[^']*'|[A-Za-z0-9_.-]+)\s*=""")
 
 
 def read(path: str | os.PathLike[str]) -> str:
-    """Also raises OSError."""
+    """Return the text of a small, regular UTF-8 file. Raises OSError and ValueError."""
     if not stat.S_ISREG(os.stat(path).st_mode):  # noqa: PTH116 - opening a FIFO would block
         raise ValueError("is not a regular file; give the path of the TOML file")
     with open(path, "rb") as file:  # noqa: PTH123 - pathlib would cost each agent 0.6 MB
@@ -45,7 +45,7 @@ def decode(text: str, parse: Callable[[str], dict[str, Any]] = tomllib.loads) ->
 
 
 def _place(text: str, message: str) -> str:
-    """Before Python 3.14, tomllib has the position only in its message."""
+    """Quote the line of a syntax error. Before Python 3.14, only `message` has its position."""
     if match := re.search(r"\(at line (\d+), column (\d+)\)$", message):
         return f": {excerpt(text, int(match[1]), int(match[2]))}"
     if message.endswith("(at end of document)"):
@@ -55,7 +55,7 @@ def _place(text: str, message: str) -> str:
 
 
 def _given_twice(text: str) -> str | None:
-    """Names the first key that is given twice in one table, and both lines; tomllib does not."""
+    """Describe the first duplicate key in a table with both line numbers, which tomllib omits."""
     seen: dict[str, int] = {}
     table = ""
     for number, line in enumerate(text.split("\n"), 1):

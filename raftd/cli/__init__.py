@@ -1,4 +1,4 @@
-"""The command `raftd`: runs and sets up nodes, and has tools for stopped ones."""
+"""The `raftd` command, which sets up and runs nodes and provides tools for stopped nodes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Environment:
 
 
 class _Commands(click.Group):
-    """Ends with status 64 after a wrong command line, where click uses 2."""
+    """A command group that exits with status 64 after a usage error, instead of click's 2."""
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         try:

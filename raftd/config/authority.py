@@ -1,11 +1,11 @@
-"""A certificate authority in a directory: `create`, `issue` and `revoke`.
+"""Manages a certificate authority (CA) in a directory: `create`, `issue` and `revoke`.
 
 The calls block, and raise CredentialsError or OSError. The files are:
 
-    ca.pem, ca.key          the authority
-    ca.issued               openssl's database of everything that it has signed: see `revoke`
+    ca.pem, ca.key          the certificate and the key of the CA
+    ca.issued               openssl's database of all issued certificates: see `revoke`
     NAME.pem, NAME.key      the certificate and the key of the node NAME
-    crl.pem                 the list of revoked certificates, if there are any
+    crl.pem                 the revocation list, if any certificate has been revoked
 """
 
 from __future__ import annotations
@@ -67,21 +67,21 @@ _ALWAYS = "19700101000000Z", "99991231235959Z"
 
 
 class NotIssued(CredentialsError):
-    """The authority has made no certificate for this name."""
+    """The CA has not issued a certificate for this name."""
 
 
 def create(place: Path, days: int | None = AUTHORITY_DAYS) -> None:
-    """Without `days` it is always valid, even if the clock is wrong now."""
+    """Create the CA. If `days` is None, it is valid at all times, even if the clock is wrong."""
     _make(place, NAME, "authority", days, "-selfsign", "-keyfile", "key")
 
 
 def issue(place: Path, name: str, days: int) -> None:
-    """Make a key and a certificate for `name`, which must be a valid name of a node."""
+    """Generate a key and a certificate for `name`, which must be a valid node name."""
     _make(place, name, "node", days, *_signer(place))
 
 
 def issue_for_server(place: Path, name: str, hosts: Sequence[str], days: int) -> None:
-    """The same for a server at these valid host names and IP addresses."""
+    """Generate a key and a server certificate for `hosts`: valid host names or IP addresses."""
     _make(place, name, "server", days, *_signer(place), hosts=hosts)
 
 
@@ -92,11 +92,11 @@ def _signer(place: Path) -> tuple[str, ...]:
 def _make(
     place: Path, name: str, kind: str, days: int | None, *signer: str, hosts: Sequence[str] = ()
 ) -> None:
-    """Write `place`/`name`.pem and .key. The key of a node belongs to the user of the package's
-    nodes, if there is one."""
+    """Write `place`/`name`.pem and .key. If root calls this, a node's key is given to the service
+    user, if that user exists."""
     start, end = _ALWAYS if days is None else (_time(-BACKDATED_S), _time(days * 86_400))
     times = ("-startdate", start, "-enddate", end)
-    # nng applies a list of revoked certificates to all authorities with the same name.
+    # A revocation list identifies its CA by name, so each CA needs a unique name.
     subject = name if name != NAME else f"{name}-{secrets.token_hex(8)}"
     with _scratch(place, subject, hosts) as scratch:
         wanted = "req -new -config form"
@@ -116,7 +116,7 @@ def _make(
         for file, mode in (("pem", 0o644), ("key", 0o600)):
             (scratch / file).chmod(mode)
         if kind == "node" and os.geteuid() == 0:
-            with contextlib.suppress(KeyError):  # no package here
+            with contextlib.suppress(KeyError):  # the Debian package is not installed
                 os.chown(scratch / "key", pwd.getpwnam(credentials.SERVICE_USER).pw_uid, 0)
                 (scratch / "key").chmod(0o400)
         # The database first: a certificate that is not in it cannot be revoked.
@@ -155,7 +155,7 @@ def revoke(place: Path, names: tuple[str, ...]) -> None:
 
 @contextlib.contextmanager
 def _scratch(place: Path, name: str, hosts: Sequence[str] = ()) -> Iterator[Path]:
-    """A directory for openssl, with its configuration for `name` and a copy of its database."""
+    """Yield a temporary directory with openssl's configuration for `name` and a database copy."""
     with tempfile.TemporaryDirectory(dir=place, prefix=".new-") as directory:
         scratch = Path(directory)
         names = (f"{'IP' if _is_ip(each) else 'DNS'}:{each}" for each in hosts or [name])
@@ -168,12 +168,12 @@ def _scratch(place: Path, name: str, hosts: Sequence[str] = ()) -> Iterator[Path
 
 
 def _time(seconds: int) -> str:
-    """The time that many seconds from now, as openssl reads it."""
+    """Return the time `seconds` from now, in openssl's format."""
     return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds))
 
 
 def _is_ip(name: str) -> bool:
-    """A name that looks like an address is compared as one (RFC 6125, 1.7.2)."""
+    """Return whether `name` is an IP address, which TLS compares as such (RFC 6125, 1.7.2)."""
     try:
         ipaddress.ip_address(name)
     except ValueError:

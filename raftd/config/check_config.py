@@ -1,4 +1,4 @@
-"""`raftd check-config FILE`: shows the settings of a node, or everything that is wrong there."""
+"""`raftd check-config FILE`: validates a node's configuration and prints its settings."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def _rows(config: Config) -> Iterator[tuple[str, object]]:
 
 
 def only_configuration() -> Path:
-    """The only file in the configuration directory. Exits if there is none or more than one."""
+    """Return the only file in the configuration directory. Exit if there are none or several."""
     directory = places.configuration_directory()
     files = sorted(directory.glob("*.toml"))
     if len(files) != 1:

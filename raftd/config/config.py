@@ -1,6 +1,6 @@
-"""`load`: reads the configuration file of a node, and returns a `Config` or reports every problem.
+"""Reads a node's configuration file. `load` returns a `Config` or reports every problem.
 
-The settings of a `Config` fit together. Neither the network nor the data directory is checked.
+The settings of a `Config` are consistent. Neither the network nor the data directory is checked.
 etc/raftd.toml describes each setting, and raftd.config.settings checks single values.
 """
 
@@ -38,11 +38,11 @@ class ConfigError(Exception):
 
 
 _EARLY_ENTRY_BYTES = 1 << 20
-"""The default of release 0.1.0, which receives no larger entry unless it is set to."""
+"""The default entry_bytes of release 0.1.0, which rejects larger entries unless configured."""
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """Limits and sizes, in bytes if not said otherwise. etc/raftd.toml describes them."""
+    """The [limits] table. etc/raftd.toml describes each setting."""
 
     entry_bytes: int = 2 << 20
     append_bytes: int = 1 << 20
@@ -63,14 +63,14 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     data_dir: Path
     listen: str
-    """empty: other nodes cannot connect"""
+    """Empty if the node opens no port for other nodes."""
     advertise: str
     members: dict[str, str]
-    """the initial members, name -> address; only used to create the data directory. A single node
-    may have an empty address."""
+    """The initial members, name -> address. They are only used to create the data directory. A
+    single node may have an empty address."""
     cluster: str = ""
     join: Join | None = None
-    """only for a node that was added to an existing cluster"""
+    """Set only for a node that was added to an existing cluster."""
     priority: int = 1
     election_timeout_ms: tuple[int, int] = (1000, 2000)
     heartbeat_interval_ms: int = 100
@@ -81,17 +81,17 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     allow_plaintext: bool = False
     own_keys: bool = False
     tls: TlsFiles | None = None
-    """for encrypted connections; None if no address needs them"""
+    """The files for encrypted connections, or None if no address needs them."""
     state_trace: Path | None = None
     limits: Limits = Limits()
     etcd: Etcd = Etcd()
     metrics: Metrics = Metrics()
     early_entry_bytes: int = _EARLY_ENTRY_BYTES
-    """limits.entry_bytes while a member may run release 0.1.0"""
+    """The limit that replaces limits.entry_bytes while a member may run release 0.1.0."""
     source: Path
-    """the configuration file"""
+    """The path of the configuration file."""
     warnings: tuple[str, ...] = ()
-    """settings that are allowed but probably not intended, in the form of ConfigError.problems"""
+    """Settings that are valid but probably unintended, in the form of ConfigError.problems."""
 
     @property
     def peers_ca(self) -> Path | None:
@@ -100,7 +100,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
 
 def load(path: Path) -> Config:
     """Read and check the file at `path`. Raises ConfigError."""
-    return _Reading(Path(os.path.abspath(path))).config()  # noqa: PTH100 - links stay
+    return _Reading(Path(os.path.abspath(path))).config()  # noqa: PTH100 - keeps symlinks
 
 
 def from_settings(path: Path, top: Mapping[str, Any]) -> Config:
@@ -109,11 +109,11 @@ def from_settings(path: Path, top: Mapping[str, Any]) -> Config:
 
 
 def cluster_id(config: Config) -> bytes:
-    """The id of the cluster for a new data directory, 16 bytes. All messages and files contain it.
+    """Return the 16-byte cluster ID for a new data directory. All messages and files contain it.
 
-    A node that joins a cluster uses that cluster's id. A single node gets a random one, because
-    many hosts have the same file from the package. Otherwise the id is made from the label and the
-    initial members.
+    A node that joins a cluster uses that cluster's ID. A single node gets a random ID, because
+    many hosts have the same file from the package. Otherwise the ID is derived from the label and
+    the initial members.
     """
     if config.join is not None:
         return config.join.cluster_id
@@ -138,7 +138,7 @@ _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
 
 
 class _Reading:
-    """Reads one file once. Later checks ignore a value that already has a problem."""
+    """Reads and validates one file. Later checks ignore a value that is already invalid."""
 
     def __init__(self, source: Path) -> None:
         self._source = source
@@ -246,8 +246,10 @@ class _Reading:
         return limits
 
     def _fit_log_tail(self, limits: dict[str, Any], *, given: bool) -> None:
-        """The tail may have at most half of the size that causes a snapshot, otherwise snapshots
-        would follow each other closely. A smaller limit also lowers the default."""
+        """Limit the log tail to half of the size that triggers a snapshot.
+
+        Otherwise snapshots would follow each other closely. A default that is too large is lowered,
+        and a configured value that is too large is reported."""
         if not {"log_tail_bytes", "snapshot_log_bytes"} <= limits.keys():
             return
         tail, whole = limits["log_tail_bytes"], limits["snapshot_log_bytes"]
@@ -261,7 +263,7 @@ class _Reading:
             )
 
     def _tls(self, name: str, table: object, urls: list[str | None]) -> TlsFiles | None:
-        """The files for TLS, if there is a table [tls] or an encrypted address."""
+        """Return the TLS files if there is a [tls] table or an encrypted address."""
         if table is None:
             if not any(url and address.parse(url).is_encrypted for url in urls):
                 return None
@@ -393,7 +395,8 @@ class _Reading:
             self._warn("listen", f"no other host can reach {listen}; write {own}, or leave it out")
 
     def _refuse_plaintext(self, url: str, values: dict[str, Any], *, alone: bool) -> None:
-        """Plaintext is not allowed. A single node can do without the port, so it only warns."""
+        """Report a plaintext address that is not allowed. A single node gets only a warning, and
+        opens no port."""
         if not alone:
             self._problem(
                 "listen",
@@ -419,7 +422,7 @@ def _defaults(struct: type[Config | Limits]) -> dict[str, Any]:
 
 
 def _unknown(key: str, known: Mapping[str, object]) -> str:
-    """What is wrong with `key` in a table whose keys are `known`."""
+    """Return the error message for an unexpected `key` in a table whose keys are `known`."""
     for name, table in (("limits", settings.LIMITS), ("tls", settings.TLS)):
         if key in table:
             return f"is one of [{name}]; move it there"

@@ -1,6 +1,6 @@
 """The certificates for TLS between nodes: `load` reads and checks the PEM files (RFC 7468).
 
-Each member has a certificate from the cluster's own authority. It contains the name of the member,
+Each member has a certificate from the cluster's own CA. It contains the name of the member,
 not its address: as common name, and in the subjectAltName, which nodes of raftd 0.1 check when they
 connect. One certificate works for both ends.
 """
@@ -31,7 +31,7 @@ class CredentialsError(Exception):
 
 
 class _OtherName(Exception):
-    """The certificate has another common name: the message."""
+    """The certificate has an unexpected common name, which is the exception's message."""
 
 
 class TlsFiles(msgspec.Struct, frozen=True):
@@ -41,7 +41,7 @@ class TlsFiles(msgspec.Struct, frozen=True):
 
     @property
     def crl_file(self) -> Path:
-        """The authority's list of revoked certificates, if there is one."""
+        """The path of the CA's revocation list. The file may not exist."""
         return self.ca_file.with_name("crl.pem")
 
 
@@ -49,8 +49,8 @@ class Credentials(msgspec.Struct, frozen=True):
     """The contents of the files, in canonical PEM form.
 
     `file` contains the certificate. `untimely` says why it was not valid when it was read; a wrong
-    clock may be the reason. `revoked` is the authority's list of revoked certificates, which stays
-    in use when it has expired. `name` is that of the node.
+    clock may be the reason. `revoked` is the CA's revocation list, which stays in use after it has
+    expired. `name` is the name of the node.
     """
 
     authority: str
@@ -68,7 +68,7 @@ class Credentials(msgspec.Struct, frozen=True):
 
     @property
     def warning(self) -> str | None:
-        """A problem that somebody should solve, or None."""
+        """A problem with these files that an administrator should fix, or None."""
         used = (
             *lifetimes.of_chain(str(self.file), self.certificate),
             *lifetimes.of_authorities("ca_file in [tls]", self.authority),
@@ -84,8 +84,8 @@ class Credentials(msgspec.Struct, frozen=True):
 
 
 def is_certifiable(name: str) -> bool:
-    """True if there can be a certificate for this node. No part between dots may be empty, except
-    the last one."""
+    """Return whether a node name can be used in a certificate. No part between dots may be empty,
+    except the last one."""
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
         client.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname=name)
@@ -95,7 +95,7 @@ def is_certifiable(name: str) -> bool:
 
 
 def give_key(key: Path, user: str) -> str:
-    """The commands that make `key` readable for `user` only."""
+    """Return the shell commands that make `key` readable only by `user`."""
     return f"chown {user} {key}; chmod 400 {key}"
 
 
@@ -186,7 +186,9 @@ def read_pair(cert_file: Path, key_file: Path, remedy: str = _COPY) -> tuple[str
 
 
 def demand_private(key: Path) -> None:
-    """The group root may have access: systemd's LoadCredential= creates such files."""
+    """Raise CredentialsError if other users can access `key`.
+
+    The group root may have access, because systemd's LoadCredential= creates such files."""
     found = key.stat()
     if found.st_mode & 0o007 or (found.st_mode & 0o070 and found.st_gid != 0):
         raise CredentialsError(
@@ -195,7 +197,7 @@ def demand_private(key: Path) -> None:
 
 
 def _user() -> str:
-    """The user that runs this node. If root calls this, it is the service user."""
+    """Return the user that runs this node, which is the service user if the caller is root."""
     try:
         return pwd.getpwuid(os.geteuid()).pw_name if os.geteuid() != 0 else SERVICE_USER
     except KeyError:
@@ -203,7 +205,7 @@ def _user() -> str:
 
 
 def context_of(protocol: int, own: Credentials) -> ssl.SSLContext:
-    """Return a context that shows the node's certificate and trusts its CA. Raises OSError."""
+    """Return a context that presents the node's certificate and trusts its CA. Raises OSError."""
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=b"".join(x509.blocks(own.authority, pem.CERTIFICATE)))

@@ -13,7 +13,7 @@ from raftd.config.urls import Url, urls
 
 
 def _version(value: object) -> str:
-    """Raises Wrong."""
+    """Validate an etcd version number. Raises Wrong."""
     if not isinstance(value, str) or not re.fullmatch(r"3(\.(0|[1-9][0-9]{0,3})){2}", value):
         raise settings.Wrong(
             f'{settings.show(value)} is no version of etcd 3; write three numbers, as in "3.5.30"'
@@ -35,7 +35,7 @@ CHECKS: dict[str, settings.Check] = {
 
 
 class Etcd(msgspec.Struct, frozen=True):
-    """The port is off while `listen` is empty."""
+    """The settings of the etcd port, which is disabled if `listen` is empty."""
 
     listen: tuple[Url, ...] = ()
     advertise: tuple[Url, ...] = ()
@@ -45,7 +45,8 @@ class Etcd(msgspec.Struct, frozen=True):
     key_file: Path | None = None
     connections: int = 1024
     version: str = "3.5.30"
-    """What the port reports. Clients choose features by it, and kubeadm demands a minimum."""
+    """The version that the port reports. Clients select features by it, and kubeadm requires a
+    minimum."""
     plaintext_needs_login: bool = False
     allow_no_certificate: bool = False
 
@@ -58,7 +59,7 @@ class Etcd(msgspec.Struct, frozen=True):
         return [*map(str, self.advertise or self.listen)] if self.listen else []
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Settings that do not fit the others, and why."""
+        """Yield the key and the error message of each setting that conflicts with the others."""
         for url in self.listen:
             if not (url.is_encrypted or self.allow_plaintext):
                 who = "every user of this host" if url.is_loopback else "anyone who reaches it"
@@ -72,7 +73,7 @@ class Etcd(msgspec.Struct, frozen=True):
                 yield key, f"is needed with {other}; without both, the node makes a certificate"
 
     def rows(self) -> Iterator[tuple[str, object]]:
-        """For `raftd check-config`."""
+        """Yield the settings that `raftd check-config` prints."""
         if self.listen:
             for key, value in msgspec.structs.asdict(self).items():
                 if value:

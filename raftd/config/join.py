@@ -1,4 +1,4 @@
-"""The configuration file for a new host, with the setting `join`.
+"""Generates the configuration file for a new host, and parses its `join` setting.
 
 `join = "CLUSTER:INDEX"` has the id of the cluster in hex, and the index of the log entry that
 admitted the node. With it, the node creates its data directory as a member of this cluster. It
@@ -38,8 +38,10 @@ def parse(text: str) -> Join:
 def configuration_file(
     name: str, join: Join, members: Mapping[str, str], settings: Mapping[str, object]
 ) -> str:
-    """The file for the host of `name`, which is one of `members`. `settings` are those that must be
-    the same on all hosts and do not have their default; integers, and lists of them."""
+    """Return the configuration file for the host of `name`, which is one of `members`.
+
+    `settings` are those that must be the same on all hosts and differ from their defaults. Their
+    values are integers or lists of integers."""
     assignments = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
     limits = [line for line in assignments if line.startswith("limits.")]
     lines = [
@@ -63,7 +65,8 @@ def configuration_file(
 
 
 def _plaintext(own: Address, others: list[str]) -> list[str]:
-    """Allow plaintext if the others do. Otherwise explain what somebody has to decide."""
+    """Return the lines that allow plaintext if other members use it. If only the new member uses
+    plaintext, return a comment that explains the administrator's options."""
     if any(address.parse(url).is_plaintext for url in others):
         return [
             "allow_plaintext = true  # anyone who reaches the ports can read and change all data"
@@ -79,5 +82,5 @@ def _plaintext(own: Address, others: list[str]) -> list[str]:
 
 
 def toml_key(name: str) -> str:
-    """A member's name as a key of TOML."""
+    """Return a member's name as a TOML key, quoted if necessary."""
     return f'"{name}"' if "." in name else name

@@ -1,7 +1,7 @@
-"""Which certificates and revocation lists need an administrator: `warnings`, and `summary`.
+"""Warns about certificates and revocation lists that expire soon or are not valid.
 
-Something is due in the last quarter of its lifetime, at most 30 days before its end. It is not due
-while a valid renewal stands beside it.
+A warning is due in the last quarter of the validity period, but no earlier than 30 days before the
+expiry. No warning is due if a valid renewal is also present.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _RELOAD = "renew it, then `raftctl reload`"
 
 
 class Lifetime(msgspec.Struct, frozen=True):
-    """Of one certificate or list, in Unix seconds. Its renewals have the same `identity`."""
+    """The validity period of a certificate or revocation list, in Unix seconds.
+
+    Its renewals have the same `identity`. `what` and `remedy` are the subject and the advice of the
+    warning."""
 
     identity: Hashable
     what: str
@@ -30,7 +33,7 @@ class Lifetime(msgspec.Struct, frozen=True):
     end: float
     remedy: str = _RELOAD
     start_counts: bool = True
-    """Whether it is refused before its start."""
+    """Whether the certificate or list is rejected before `start`."""
 
     def is_valid(self, now: float) -> bool:
         return now <= self.end and (self.start <= now or not self.start_counts)
@@ -48,7 +51,7 @@ class Lifetime(msgspec.Struct, frozen=True):
 
 
 def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
-    """One for each that is due, the earliest end first."""
+    """Return the warnings that are due, ordered by expiry."""
     best: dict[Hashable, Lifetime] = {}
     for each in sorted(lifetimes, key=lambda each: (each.is_valid(now), each.end)):
         best[each.identity] = each
@@ -57,14 +60,14 @@ def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
 
 
 def summary(sentences: list[str]) -> str | None:
-    """The cause of one finding."""
+    """Join the first few warnings into the cause of one finding. Return None if there are none."""
     more = [f"And {len(sentences) - _NAMED} more"] if len(sentences) > _NAMED else []
     return ". ".join([*sentences[:_NAMED], *more]) or None
 
 
 @lru_cache(maxsize=8)
 def of_chain(file: str, pem: str, remedy: str = _RELOAD) -> tuple[Lifetime, ...]:
-    """A certificate that this node shows, and the CAs that follow it in its file."""
+    """Return the lifetimes of this node's certificate and of the CAs that follow it in its file."""
     own, signers = _certificates(pem)[:1], _certificates(pem)[1:]
     first = (Lifetime(file, f"{file}: certificate", e.start, e.end, remedy) for e in own)
     return (*first, *(_of_authority(file, each) for each in signers))
@@ -76,7 +79,8 @@ def of_authorities(file: str, pem: str) -> tuple[Lifetime, ...]:
 
 
 def _of_authority(file: str, ca: x509.Certificate) -> Lifetime:
-    """A CA with another key is no renewal: it has not signed what the old one has."""
+    """Return the lifetime of a CA. A CA with another key does not count as its renewal, because it
+    has not signed the old CA's certificates."""
     return Lifetime((file, ca.subject, ca.key), f'{file}: the CA "{ca.title}"', ca.start, ca.end)
 
 
@@ -90,7 +94,8 @@ def of_lists(file: str, pem: str) -> tuple[Lifetime, ...]:
 
 
 def of_client(name: str, certificates: Iterable[bytes]) -> Iterator[Lifetime]:
-    """The certificates of a client that have the same common name renew each other."""
+    """Yield the lifetimes of a client's certificates. Those with the same common name count as
+    renewals of each other."""
     what = f'a certificate of the client "{name}"'
     remedy = "give a new one to `raftctl clients add`, or remove the client"
     for der in certificates:
@@ -101,7 +106,7 @@ def of_client(name: str, certificates: Iterable[bytes]) -> Iterator[Lifetime]:
 
 @lru_cache(maxsize=8)
 def stray_lists(file: str, pem: str, authorities: str) -> tuple[str, ...]:
-    """A warning for each list in `pem` that belongs to none of the `authorities`."""
+    """Return a warning for each revocation list in `pem` from none of the `authorities`."""
     known = {each.subject for each in _certificates(authorities)}
     return tuple(
         f"{_list_in(file, each)} belongs to no CA in ca_file: it stays in use; add its CA, or"
@@ -122,6 +127,6 @@ def _certificates(pem: str) -> list[x509.Certificate]:
 
 
 def _lists(pem: str) -> list[x509.RevocationList]:
-    with suppress(ValueError):  # who loads the file refuses it
+    with suppress(ValueError):  # the code that loads the file reports the error
         return [x509.revocation_list(each) for each in x509.blocks(pem, "X509 CRL")]
     return []

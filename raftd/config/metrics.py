@@ -11,13 +11,13 @@ _EXAMPLE = 'write "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a li
 
 
 class Metrics(msgspec.Struct, frozen=True):
-    """The port is off while `listen` is empty."""
+    """The settings of the metrics port, which is disabled if `listen` is empty."""
 
     listen: tuple[Url, ...] = ()
 
 
 def _listen(value: object) -> tuple[Url, ...]:
-    """Raises Wrong."""
+    """Parse one address or a list of addresses. Raises Wrong."""
     given = [] if value == "" else value if isinstance(value, list) else [value]
     if not all(isinstance(each, str) for each in given):
         raise Wrong(f"{show(value)} is not an address; {_EXAMPLE}")

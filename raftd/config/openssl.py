@@ -1,4 +1,4 @@
-"""Makes keys with openssl(1), because Python's `ssl` cannot: `self_signed`, and `run` for the rest.
+"""Runs openssl(1) to generate keys and certificates, which Python's `ssl` module cannot do.
 
 These calls block, and raise CredentialsError.
 """
@@ -19,7 +19,7 @@ _DAYS = 36_500
 
 
 def self_signed(name: str) -> tuple[bytes, str]:
-    """A new certificate (DER) and its key (PEM). No file is written.
+    """Return a new self-signed certificate (DER) and its key (PEM). No file is written.
 
     `name` has only the characters of a node's name. The subject is unique, because OpenSSL finds a
     trusted certificate by it."""

@@ -1,7 +1,7 @@
 """Default paths of a node's files: in the system's directories, or in the user's own.
 
-The system's are for nodes that root runs and for those with a configuration in /etc/raftd.
-Directories from a systemd unit come first (systemd.exec(5): StateDirectory=, RuntimeDirectory=).
+The system's directories are used if root runs the node or its configuration is in /etc/raftd.
+A systemd unit's directories take precedence (systemd.exec(5): StateDirectory=, RuntimeDirectory=).
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ SYSTEM_CONFIGURATION = Path("/etc/raftd")
 
 
 def is_system(configuration: Path) -> bool:
-    """True if the node with this configuration file uses the system's directories."""
+    """Return whether the node with this configuration file uses the system's directories."""
     return os.geteuid() == 0 or configuration.is_relative_to(SYSTEM_CONFIGURATION)
 
 
 def configuration_directory() -> Path:
-    """The directory where this user's NODE.toml files are."""
+    """Return the directory of this user's NODE.toml files."""
     return SYSTEM_CONFIGURATION if os.geteuid() == 0 else platformdirs.user_config_path("raftd")
 
 
@@ -31,7 +31,7 @@ def data_directory(node: str, *, system: bool) -> Path:
 
 
 def socket(node: str, *, system: bool) -> Path:
-    """The path of the node's socket. Raises OSError if the user has no safe runtime directory."""
+    """Return the node's socket path. Raises OSError if the user has no safe runtime directory."""
     given = _given_by_systemd("RUNTIME_DIRECTORY", node)
     return (given or _runtime_directory(system) / node) / "raftd.sock"
 
@@ -45,7 +45,7 @@ def _runtime_directory(system: bool) -> Path:
 
 
 def _given_by_systemd(variable: str, node: str) -> Path | None:
-    """The first absolute path in a list such as /var/lib/raftd/node1:/var/lib/other.
+    """Return the first absolute path in `variable`, a list such as /var/lib/raftd/node1:/srv/other.
 
     If it does not end in the node's name, nodes may share it, so the node gets a subdirectory.
     """

@@ -1,4 +1,4 @@
-"""`read`: the certificate files that the administrator has given for the etcd port."""
+"""Reads and checks the certificate files that are configured for the etcd port."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _REMEDY = "check the path in the configuration"
 
 
 def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
-    """The text of a file that is not set is empty. `ca_file` may contain revocation lists.
+    """Read the port's files. An unset file has empty text. `ca_file` may contain revocation lists.
 
     Raises CredentialsError."""
     trusted = certificate = key = ""
@@ -28,7 +28,7 @@ def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
 def warnings(
     settings: Etcd, files: Credentials, others: Iterable[lifetimes.Lifetime], now: float
 ) -> list[str]:
-    """About the `files` that `read` has returned, and about `others` that the port uses."""
+    """Return the warnings about `files`, the result of `read`, and about the `others` in use."""
     ca_file, trusted = str(settings.ca_file), files.authority
     used = (
         *lifetimes.of_chain(str(settings.cert_file), files.certificate),
@@ -55,8 +55,8 @@ def _read_authorities(file: Path, peers_ca: Path | None) -> str:
 
 
 def is_of_peers(certificates: Iterable[bytes], peers_ca: Path | None) -> bool:
-    """Whether one has the key of a CA in `peers_ca`, was issued by it, or has issued it. Raises
-    ValueError for a damaged certificate."""
+    """Return whether any certificate shares its key with a CA in `peers_ca`, was issued by that
+    CA, or has issued it. Raises ValueError for a corrupt certificate."""
     try:
         text = credentials.read_pem(peers_ca, pem.CERTIFICATE) if peers_ca else ""
     except CredentialsError:  # members that have their own keys by now do not need the file

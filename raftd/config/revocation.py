@@ -1,4 +1,4 @@
-"""The authority's list of revoked certificates (RFC 5280, section 5).
+"""Reads, compares and tests the CA's certificate revocation lists (RFC 5280, section 5).
 
 A node has up to two lists: crl.pem next to its ca.pem, and the one that `raftctl members revoke`
 has sent to all nodes, which is stored with the configuration of the members. `newest` chooses the
@@ -21,7 +21,7 @@ MAX_BYTES = 32 << 10
 """Enough for some 600 certificates. Each configuration of the members contains the list, and so
 does each piece of a snapshot that is sent."""
 REVOKED = "certificate revoked"
-"""OpenSSL's text."""
+"""OpenSSL's verification message for a revoked certificate."""
 _ENDLESS = 253_402_300_799
 """The last second of the year 9999."""
 _NO_LIST = (
@@ -30,7 +30,7 @@ _NO_LIST = (
 
 
 def read(revoked: str) -> list[x509.RevocationList]:
-    """All lists in a text in PEM form. Raises CredentialsError."""
+    """Return all revocation lists in a PEM text. Raises CredentialsError."""
     try:
         return [x509.revocation_list(each) for each in x509.blocks(revoked, pem.REVOCATION_LIST)]
     except ValueError as error:
@@ -48,7 +48,7 @@ def newest(own: Credentials, revoked: str) -> Credentials:
 
 def check(own: Credentials, revoked: str) -> None:
     """Test a list with the certificate of this node. Raises CredentialsError if the list is
-    unusable or would cut off this node."""
+    unusable or revokes the certificate of this node."""
     only = _only(revoked)
     if only is None:
         raise CredentialsError(_NO_LIST)
@@ -90,13 +90,15 @@ def _refusing(protocol: int, own: Credentials, revoked: str) -> ssl.SSLContext:
 
 
 def _age(revoked: str) -> tuple[float, int]:
-    """Larger for a newer list. If two were made in the same second, the later one is longer."""
+    """Return a sort key that is larger for a newer list. Of two lists that were created in the
+    same second, the newer one is longer."""
     only = _only(revoked)
     return (only.start, len(only.serials)) if only else (-math.inf, 0)
 
 
 def _only(revoked: str) -> x509.RevocationList | None:
-    """None unless the text is one list and nothing else, which is all that 0.3.0 can compare."""
+    """Return the list in the text, or None if the text contains anything else. Release 0.3.0 can
+    only compare such texts."""
     try:
         (block,) = pem.blocks(revoked, pem.REVOCATION_LIST)
         only = x509.revocation_list(block.der)

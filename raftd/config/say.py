@@ -1,4 +1,4 @@
-"""Writes sentences to standard error. If that is the journal, they get a priority."""
+"""Prints errors and warnings to standard error, with a priority prefix if that is the journal."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def error(sentence: str) -> None:
 
 
 def fail(sentence: str, status: ExitStatus) -> NoReturn:
-    """Write the sentence and end the process."""
+    """Print an error and exit with `status`."""
     error(sentence)
     sys.exit(status)
 

@@ -1,6 +1,6 @@
-"""Checks for the single settings of the configuration file: each takes a value and returns one.
+"""Validates individual settings. Each check takes a TOML value and returns the parsed value.
 
-A check raises `Wrong` with a sentence. raftd.config.config checks what settings must be together.
+A check raises `Wrong` for an invalid value. raftd.config.config checks combinations of settings.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def _integer(low: int, high: int) -> Callable[[object], int]:
 def _quantity(
     low: int, high: int, read: Callable[[str], float], unit: str
 ) -> Callable[[object], int]:
-    """An integer, or a string that `read` turns into a number of `unit`."""
+    """Return a check for an integer, or for a string that `read` converts to a number of `unit`."""
 
     def check(value: object) -> int:
         if not isinstance(value, str):

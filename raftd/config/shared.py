@@ -58,8 +58,9 @@ def of_node(node: InUse) -> Values:
 
 
 def lacking(values: Mapping[str, Value], config: Config = _DEFAULTS) -> Values:
-    """Those of `values` that must be written into this configuration, or into a new one. Names
-    that only a later release knows are left out."""
+    """Return those of `values` that differ from `config`, or from the defaults if it is omitted.
+
+    Settings that only a later release knows are left out."""
 
     def configured(name: str) -> object:
         value = attrgetter(name)(config)
@@ -71,5 +72,5 @@ def lacking(values: Mapping[str, Value], config: Config = _DEFAULTS) -> Values:
 
 
 def message_bytes(entry_bytes: int, append_bytes: int) -> int:
-    """The largest message that a node with these limits sends or accepts."""
+    """Return the size of the largest message that a node with these limits sends or accepts."""
     return MESSAGE_OVERHEAD_BYTES + max(entry_bytes, append_bytes, ALWAYS_ACCEPTED_BYTES)

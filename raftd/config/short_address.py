@@ -1,4 +1,4 @@
-"""Addresses as people type them, HOST or HOST:PORT: `split` and `encrypted`."""
+"""Parses the short form of an address on the command line: HOST or HOST:PORT."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ DEFAULT_PORT = 7001
 
 
 def encrypted(place: str) -> str:
-    """The tls+tcp:// address. Raises settings.Wrong."""
+    """Expand a short address to a tls+tcp:// address. Raises settings.Wrong."""
     host, port = split(place)
     return settings.dialable_url(f"tls+tcp://{host}:{DEFAULT_PORT if port is None else port}")
 
 
 def split(place: str) -> tuple[str, int | None]:
-    """The host and the port. IPv6 addresses get brackets. Raises settings.Wrong."""
+    """Return the host and the port, with brackets around an IPv6 host. Raises settings.Wrong."""
     rest = place.removeprefix("tls+").removeprefix("tcp://")
     try:
         return (f"[{rest}]" if ipaddress.ip_address(rest).version == 6 else rest), None

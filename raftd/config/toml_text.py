@@ -1,4 +1,4 @@
-"""`decode`: the tables of a configuration file's text. Raises ValueError with a sentence."""
+"""Decodes the text of a configuration file. Raises ValueError with a message for the user."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ def decode(text: str) -> dict[str, Any]:
 
 
 def _tables(text: str) -> dict[str, Any]:
-    """Unlike in TOML, [limits] may come again. The file of a new member has the cluster's limits
-    only if they are not the default, and adding others must work either way."""
+    """Parse TOML, but allow the [limits] table to be repeated.
+
+    The generated file of a new member has [limits] only if the cluster's limits are not the
+    defaults. Appending a [limits] table must work in both cases."""
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

@@ -1,6 +1,6 @@
 """Reads the few fields of certificates and revocation lists that `ssl` does not show (RFC 5280).
 
-Nothing here checks a signature. Each reader raises ValueError for bytes of another form.
+Nothing here checks a signature. Each parser raises ValueError for malformed input.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ _ENCODINGS = {
     0x1C: "utf-32-be",
     0x1E: "utf-16-be",
 }
-"""Of the types of strings, by their tags. Like OpenSSL, this reads a TeletexString as Latin-1."""
+"""The encodings of ASN.1 string types, by tag. As in OpenSSL, a TeletexString is Latin-1."""
 
 
 class Certificate(msgspec.Struct, frozen=True):
-    """Names are in a form in which equal names have equal bytes. Times are Unix seconds. `title` is
-    the subject's common name, for people."""
+    """The fields of a certificate. Names are normalized, so equal names have equal bytes. Times are
+    Unix seconds. `title` is the subject's common name, for display."""
 
     serial: bytes
     issuer: bytes
@@ -51,7 +51,7 @@ class Certificate(msgspec.Struct, frozen=True):
 
 
 class RevocationList(msgspec.Struct, frozen=True):
-    """Like `Certificate`. `title` is that of the issuer."""
+    """The fields of a revocation list, encoded as in `Certificate`. `title` names the issuer."""
 
     issuer: bytes
     start: float
@@ -112,7 +112,7 @@ def revocation_list(der: bytes) -> RevocationList:
 
 
 def _time(tag: int, value: bytes) -> float:
-    """Section 4.1.2.5."""
+    """Convert a UTCTime or GeneralizedTime to Unix seconds (section 4.1.2.5)."""
     text = value.decode()
     if tag == _UTC_TIME:
         text = ("19" if text >= "50" else "20") + text
@@ -120,7 +120,9 @@ def _time(tag: int, value: bytes) -> float:
 
 
 def _name(der: bytes) -> bytes:
-    """Section 7.1: encoding, case and repeated spaces do not count, nor the order in one part."""
+    """Normalize a distinguished name for comparison (section 7.1).
+
+    Encoding, case, repeated spaces and the order of attributes within one part are ignored."""
     parts = [
         sorted((kind, _prepared(tag, value)) for kind, tag, value in _attributes(part))
         for _, part in _elements(der)
@@ -129,7 +131,7 @@ def _name(der: bytes) -> bytes:
 
 
 def _prepared(tag: int, value: bytes) -> bytes:
-    """RFC 4518, section 2. What is no text must be equal byte for byte."""
+    """Normalize a string (RFC 4518, section 2). Other values are compared byte for byte."""
     try:
         text = value.decode(_ENCODINGS[tag])
     except (KeyError, UnicodeError):
@@ -144,7 +146,7 @@ def _is_ignored(character: str) -> bool:
 
 
 def _title(name: bytes) -> str:
-    """The last common name, or else the last value. It is safe to print."""
+    """Return the last common name, or else the last value, in a form that is safe to print."""
     values = [each for _, part in _elements(name) for each in _attributes(part)]
     chosen = [each for each in values if each[0] == _COMMON_NAME] or values
     text = "".join(v.decode(_ENCODINGS.get(tag, "ascii"), "replace") for _, tag, v in chosen[-1:])
@@ -152,26 +154,26 @@ def _title(name: bytes) -> str:
 
 
 def _attributes(part: bytes) -> Iterator[tuple[bytes, int, bytes]]:
-    """The type of each attribute in one part of a name, and the tag and contents of its value."""
+    """Yield the type, value tag and value contents of each attribute in one part of a name."""
     for _, attribute in _elements(part):
         (_, kind), (tag, value) = _elements(attribute)
         yield kind, tag, value
 
 
 def common_names(details: Mapping[str, Any]) -> list[str]:
-    """`details` is what `getpeercert` returns."""
+    """Return the subject's common names. `details` is the result of `getpeercert`."""
     return [value for part in details["subject"] for key, value in part if key == "commonName"]
 
 
 def load_key(context: ssl.SSLContext, certificate: str, key: str) -> None:
-    """Both are in PEM form. Raises OSError, which includes ssl.SSLError."""
+    """Load a PEM certificate and key into `context`. Raises OSError, including ssl.SSLError."""
     with as_file(f"{certificate}\n{key}") as file:
         context.load_cert_chain(file, password="")
 
 
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
-    """The path of a file in memory, because Python's ssl reads keys and lists only from files."""
+    """Yield the path of an in-memory file, because `ssl` reads keys and lists only from files."""
     with os.fdopen(_memory_file(), "w") as file:
         file.write(text)
         file.flush()
@@ -179,7 +181,7 @@ def as_file(text: str) -> Iterator[str]:
 
 
 def _memory_file() -> int:
-    """Raises OSError."""
+    """Create an in-memory file and return its descriptor. Raises OSError."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("pem")
     # This Python was built against an old C library. The one with which it runs has the function.
@@ -192,14 +194,14 @@ def _memory_file() -> int:
 
 
 def _signed(der: bytes) -> list[tuple[int, bytes]]:
-    """The fields that the signature covers."""
+    """Return the fields that the signature covers."""
     ((_, whole),) = _elements(der)
     (_, fields), _, _ = _elements(whole)
     return list(_elements(fields))
 
 
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """The tag and contents of each element (X.690, section 8.1)."""
+    """Yield the tag and contents of each element (X.690, section 8.1)."""
     at = 0
     while at < len(der):
         start, end = _span(der, at)

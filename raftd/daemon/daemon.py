@@ -56,7 +56,7 @@ RECEIVERS_PER_PEER = 16
 USUAL_MEMBERS = 5
 """There are receivers for at least this many members, because members can be added at any time."""
 PAUSE_WITHOUT_SPACE = 1.0
-"""Seconds to wait before the process ends because of a full disk."""
+"""Seconds to wait before the process exits because of a full disk."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
 
 
@@ -84,7 +84,7 @@ def run(config: Config) -> int:
         cause = cause_of(error)
         status = explain(cause)
         if isinstance(cause, DiskFull):
-            # systemd gives up a service that ends too often in a short time.
+            # systemd stops restarting a service that exits too often in a short time.
             time.sleep(PAUSE_WITHOUT_SPACE)
         return status
     return ExitStatus.OK
@@ -109,7 +109,7 @@ def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, S
 
 
 def _initial(config: Config) -> Configuration:
-    """The initial members. A node that joins a cluster later learns its members from the leader."""
+    """Return the initial members. A node that joins later learns the members from the leader."""
     if config.join is not None:
         return Configuration(())
     return Configuration(tuple(sorted(config.members)), addresses=config.members)
@@ -123,7 +123,7 @@ def _close_disk(disk: Disk, *, clean: bool) -> None:
 
 
 def _credentials(config: Config) -> Credentials | None:
-    """Raises CredentialsError."""
+    """Load the node's certificate files, if it has any. Raises CredentialsError."""
     if config.tls is None:
         return None
     own = credentials.load(config.tls, config.name)
@@ -187,7 +187,7 @@ def _transport(
 
 
 def _state_trace(config: Config) -> TraceFile | None:
-    """Raises CannotTrace."""
+    """Open the state trace file, if tracing is enabled. Raises CannotTrace."""
     directory = os.environ.get(VARIABLE) or config.state_trace
     return TraceFile(Path(directory), config.name) if directory else None
 
@@ -200,8 +200,8 @@ async def _serve(
     reload: _Reload,
     signals: AsyncIterator[int],
 ) -> None:
-    """Serve clients until a signal stops the node. The node runs a little longer, to answer their
-    last calls."""
+    """Serve clients until a signal stops the node. The node runs a little longer, to respond to
+    their last calls."""
     api = Api(
         node,
         reload=reload.now,
@@ -277,7 +277,7 @@ def _settings(config: Config) -> NodeSettings:
 
 
 class _Reload:
-    """Reads log levels and certificates again, after SIGHUP or `raftctl reload`."""
+    """Reloads the log levels and the certificates, after SIGHUP or `raftctl reload`."""
 
     def __init__(self, config: Config, manager: ServiceManager, transport: Transport) -> None:
         self._config = config
@@ -286,7 +286,7 @@ class _Reload:
         self._transport = transport
 
     def now(self) -> None:
-        """Raises Refused if a file cannot be used; then the old levels or certificates stay."""
+        """Reload. Raises Refused, and keeps the old levels or certificates, for an invalid file."""
         self._manager.reloading()
         try:
             levels = configuration.load(self._config.source).log
@@ -303,7 +303,7 @@ class _Reload:
         log.info("log levels are now %s", levels)
 
     def _renew(self) -> None:
-        """Raises CredentialsError."""
+        """Load the certificate files again for connections to peers. Raises CredentialsError."""
         if self._config.tls is None:
             return
         own = credentials.load(self._config.tls, self._config.name)
@@ -323,8 +323,8 @@ async def _until_stopped(reload: _Reload, signals: AsyncIterator[int]) -> None:
 
 
 def _demand_address(config: Config, node: Node) -> None:
-    """Raises ConfigError if this node has no address although there are other members. The file may
-    be from when it was alone."""
+    """Raise ConfigError if this node has no address although there are other members. The file may
+    date from when the node was the only member."""
     members = node.core.state.configuration
     if config.listen or not set(members.members) - {config.name}:
         return

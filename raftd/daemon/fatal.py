@@ -1,4 +1,4 @@
-"""Why the daemon ends: one line for the operator, and one exit status for systemd."""
+"""Maps a fatal error to one log line for the operator and an exit status for systemd."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ _EVENTS = {DirectoryDamaged: "damage-found", StorageFailed: "disk-failed"}
 
 
 def cause_of(error: Exception) -> BaseException:
-    """The first error in `error` that has its own exit status, or `error` itself."""
+    """Return the first nested error that has its own exit status, or else `error` itself."""
     causes = map(_of_storage, _leaves(error))
     return next((each for each in causes if type(each) in _STATUSES), error)
 
 
 def explain(cause: BaseException) -> ExitStatus:
-    """Log in one line why the daemon ends, and return its exit status."""
+    """Log in one line why the daemon exits, and return its exit status."""
     status = _STATUSES.get(type(cause))
     if status is None:
         log.critical("unexpected failure", exc_info=cause)

@@ -1,4 +1,4 @@
-"""Looks at the formats in a data directory before the node opens it: `prepare`."""
+"""Checks and migrates the formats in a data directory before the node opens it."""
 
 from __future__ import annotations
 
@@ -45,5 +45,5 @@ def _format_of_snapshot(directory: Path) -> int | None:
     try:
         return database.format_of(file, KeyValueTables())
     except NotSupported:
-        snapshots.verified(REAL_FILES, directory, *names[-1])  # it may be damage after all
+        snapshots.verified(REAL_FILES, directory, *names[-1])  # the file may be corrupt instead
         raise

@@ -1,4 +1,4 @@
-"""How a node with its own key starts: `load` and `initial`."""
+"""Loads the keys and the initial members of a node that uses its own key instead of a CA."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftd.raft.configuration import Configuration
 
 def load(config: Config) -> tuple[Config, KeyStore]:
     """Read the node's keys. The returned configuration has no [tls] if no member needs the
-    authority any more. Raises CredentialsError, StorageError."""
+    CA any more. Raises CredentialsError, StorageError."""
     store = KeyStore(config.data_dir)
     keyring = store.load()
     if keyring.roster is None:
@@ -27,8 +27,9 @@ def load(config: Config) -> tuple[Config, KeyStore]:
 
 
 def initial(store: KeyStore) -> Configuration | None:
-    """The members of a new data directory, or None if the node does not have its own key. Only the
-    first host knows them: `raftd init --tokens` has saved them as a roster with index 0."""
+    """Return the members for a new data directory, or None if the node does not have its own key.
+
+    Only the first host knows them: `raftd init --tokens` saved them as a roster with index 0."""
     roster = store.keyring.roster
     if roster is None:
         return None

@@ -1,6 +1,6 @@
-"""`etcd` and `metrics` import a port and its libraries, at the start of a node that has that port.
+"""Imports the etcd port and the metrics port at startup, only if they are enabled.
 
-They return None if the port is off, and raise ConfigError if a library is missing.
+`etcd` and `metrics` return None for a disabled port, and raise ConfigError if a library is missing.
 """
 
 from __future__ import annotations

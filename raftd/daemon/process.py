@@ -19,8 +19,8 @@ log = logging.getLogger("raftd.daemon")
 RESERVED_FILES = 1024
 """Open files for everything except the clients of the socket: peers, log, state machine."""
 GC_THRESHOLDS = (10_000, 5, 100)
-"""The last number makes it rare that all objects are searched. With 10,000 sessions this takes half
-a second of processor time, in which the node does nothing else."""
+"""The last number makes full collections rare. With 10,000 sessions, one takes half a second of CPU
+time, during which the node does nothing else."""
 _M_ARENA_MAX = -8
 
 
@@ -29,8 +29,8 @@ class WrongUser(Exception):
 
 
 def refuse_to_take_over(config: Config) -> None:
-    """Raises WrongUser if root would run another user's node. Root would create files in its data
-    directory all the time, and then that user could not start the node again."""
+    """Raise WrongUser if root is about to run another user's node. Root would create files in the
+    data directory, and that user could then no longer start the node."""
     try:
         owner = config.data_dir.stat().st_uid
     except OSError:
@@ -51,8 +51,10 @@ def refuse_to_take_over(config: Config) -> None:
 
 
 def settle_memory() -> None:
-    """Make the garbage collector cheap. It can ignore what exists now, because that stays. And it
-    can run rarely, because calls and connections leave no reference cycles."""
+    """Reduce the cost of garbage collection.
+
+    The collector can ignore all objects that exist now, because they are permanent. It can also run
+    rarely, because calls and connections leave no reference cycles."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
@@ -61,8 +63,8 @@ def settle_memory() -> None:
 
 
 def within_files(config: Config) -> Config:
-    """Lower the limit for clients if the process may not open enough files for them. The log must
-    always find a free one."""
+    """Lower the connection limits if the process cannot open enough files for them. The log must
+    always be able to open a file."""
     remote = config.etcd.connections if config.etcd.listen else 0
     wanted = config.limits.connections + remote
     allowed = open_files.limit(wanted + RESERVED_FILES)

@@ -1,4 +1,4 @@
-"""`recording`: keeps a node's events in its data directory.
+"""Persists a node's events in its data directory.
 
 A thread writes them, and nothing waits for it. If it fails, the node keeps running.
 """
@@ -23,7 +23,7 @@ log = logging.getLogger("raftd.storage")
 
 
 class Recording:
-    """`start` it with the node, inside `recording`."""
+    """Writes a node's events to its event file. Get one from `recording`, then call `start`."""
 
     def __init__(self) -> None:
         self._unsaved: deque[Numbered] = deque(maxlen=MAX_EVENTS)
@@ -47,7 +47,7 @@ class Recording:
         recorder.started(_boot_id())
 
     def finish(self, failure: BaseException | None) -> None:
-        """Write the rest, after the scheduler has ended."""
+        """Write the remaining events, after the scheduler has stopped."""
         if self._node is None:
             return
         self._is_writing = True
@@ -91,7 +91,7 @@ class Recording:
 
 @contextmanager
 def recording() -> Iterator[Recording]:
-    """Also records the exception that ends the block."""
+    """Yield a `Recording`. On exit, record the exception, if any, and write the unsaved events."""
     kept, failure = Recording(), None
     try:
         yield kept
@@ -103,7 +103,7 @@ def recording() -> Iterator[Recording]:
 
 
 def _boot_id() -> str:
-    """The unit hides /proc/sys, and passes the id in the environment."""
+    """Return the host's boot ID. The systemd unit hides /proc/sys, and sets BOOT_ID instead."""
     found = os.environ.get("BOOT_ID", "")
     with suppress(OSError):
         found = found or Path("/proc/sys/kernel/random/boot_id").read_text()

@@ -28,7 +28,7 @@ def run(file: Path | None) -> None:
     levels.configure(config.log, node=config.name)
     for warning in config.warnings:
         logging.getLogger("raftd.daemon").warning(warning)
-    # Imported late, so that a mistake in the file is reported at once.
+    # Imported late, so that an error in the file is reported immediately.
     from raftd.daemon import daemon  # noqa: PLC0415
 
     sys.exit(daemon.run(config))

@@ -38,7 +38,7 @@ class ServiceManager:
         self._tell(f"RELOADING=1\nMONOTONIC_USEC={now_us}")
 
     def stopping(self, extra_s: float) -> None:
-        """`extra_s` is how long it may take to hand over leadership."""
+        """Report the shutdown. `extra_s` is how long a leadership transfer may take."""
         self._tell(f"STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC={int((extra_s + 10) * 1e6)}")
 
     async def tell_status(self, describe: Callable[[], str]) -> None:
@@ -52,7 +52,7 @@ class ServiceManager:
             await trio.sleep(STATUS_INTERVAL)
 
     async def feed_watchdog(self, alive: Callable[[], bool]) -> None:
-        """Report as often as WATCHDOG_USEC demands that this process works, while `alive()`."""
+        """Send the keep-alives that WATCHDOG_USEC requires, whenever `alive()` is true."""
         microseconds = os.environ.get("WATCHDOG_USEC", "")
         if not microseconds.isdecimal() or int(microseconds) == 0:
             return
@@ -63,7 +63,7 @@ class ServiceManager:
 
 
 def status_line(report: NodeReport) -> str:
-    """Role, term, leader and lag in one line, and the problem if there is one."""
+    """Return one line with the role, term, leader and lag, and the problem if there is one."""
     line = f"{report.role} in term {report.term}"
     if report.role == "leader":
         line += f", {_followers(report)}"
@@ -79,7 +79,7 @@ def status_line(report: NodeReport) -> str:
 
 
 def _followers(report: NodeReport) -> str:
-    """How far the slowest follower is behind."""
+    """Describe how far the slowest follower is behind."""
     if not report.peers:
         return "no other members"
     last = min(report.peers, key=lambda peer: peer.match_index)

@@ -37,7 +37,7 @@ class Fields(msgspec.Struct, frozen=True):
     """What a log record is about, in addition to its text."""
 
     event: str = ""
-    """one of MESSAGE_IDS"""
+    """A key of MESSAGE_IDS, or empty."""
     term: int | None = None
     index: int | None = None
     peer: str = ""
@@ -46,7 +46,7 @@ class Fields(msgspec.Struct, frozen=True):
 def fields(
     event: str = "", *, term: int | None = None, index: int | None = None, peer: str = ""
 ) -> dict[str, object]:
-    """The argument `extra` for a log call."""
+    """Return the `extra` argument for a log call."""
     assert not event or event in MESSAGE_IDS, event
     return {"raftd": Fields(event, term, index, peer)}
 
@@ -63,7 +63,7 @@ class Journal:
         self._socket.close()
 
     def send(self, record: logging.LogRecord, message: str) -> bool:
-        """Returns False if there is no journal, or if the record is too large for it."""
+        """Send a record. Return False if there is no journal or the record is too large."""
         try:
             self._socket.sendto(_datagram(self._entry(record, message)), self._path)
         except OSError:

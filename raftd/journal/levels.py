@@ -1,8 +1,8 @@
-"""Log levels and the format of log lines: `configure`, called at the start and at every SIGHUP.
+"""Log levels and the format of log lines. `configure` is called at startup and on every reload.
 
 A spec is a level ("info"), levels of modules ("raft=debug,storage=warning"), or both
 ("warning,raft=debug"). The default is info. Each record is one line on stderr: time, level, module,
-sentence. Under systemd, records go to the journal with additional fields (raftd.journal.events). If
+message. Under systemd, records go to the journal with additional fields (raftd.journal.events). If
 that fails, they go to stderr, where a prefix tells the journal their priority (sd-daemon(3)).
 """
 
@@ -19,7 +19,7 @@ from raftd.journal.events import CRITICAL, PRIORITIES, TRACE, Journal
 
 MODULES = ("raft", "node", "storage", "state", "transport", "varlink", "http", "etcd", "daemon")
 EARLIER_MODULES = {"driver": "node", "kv": "state", "admin": "varlink", "server": "daemon"}
-"""Names in configurations of the first release, and what they mean."""
+"""The module names of the first release, mapped to their current names."""
 LEVELS = {
     "trace": TRACE,
     "debug": logging.DEBUG,
@@ -37,7 +37,7 @@ class LogSpecError(ValueError):
 
 
 def parse(spec: str) -> dict[str, int]:
-    """The level of each module in MODULES, and under "" that of all others. Raises LogSpecError."""
+    """Return the level of each of MODULES, and the default under "". Raises LogSpecError."""
     default: int | None = None
     levels: dict[str, int] = {}
     for part in spec.split(","):
@@ -78,8 +78,9 @@ def configure(spec: str, environment: Mapping[str, str] = os.environ, *, node: s
 
 
 def priority(level: int, environment: Mapping[str, str] = os.environ) -> str:
-    """The prefix that tells the journal the level of a plain line on stderr (sd-daemon(3)). Empty
-    if stderr is not the journal."""
+    """Return the prefix that tells the journal the level of a plain line on stderr (sd-daemon(3)).
+
+    The prefix is empty if stderr is not the journal."""
     return f"<{PRIORITIES[level]}>" if _goes_to_journal(environment) else ""
 
 
@@ -105,7 +106,7 @@ def _module(word: str) -> str:
 
 
 def _goes_to_journal(environment: Mapping[str, str]) -> bool:
-    """True if stderr is the journal: JOURNAL_STREAM has its device:inode (systemd.exec(5))."""
+    """Return whether stderr is the journal: JOURNAL_STREAM is its device:inode, systemd.exec(5)."""
     try:
         status = os.fstat(2)
     except OSError:
@@ -134,7 +135,7 @@ class _Lines(logging.StreamHandler):  # type: ignore[type-arg]
         super().emit(record)
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - logging's name
-        """If nobody reads stderr, the node continues silently."""
+        """Ignore write errors, so that the node keeps running if nobody reads stderr."""
 
 
 class _OneLine(logging.Formatter):
@@ -156,12 +157,12 @@ class _OneLine(logging.Formatter):
 
 
 def _message(record: logging.LogRecord) -> str:
-    """The text for the journal, which stores level and time itself and may contain line ends."""
+    """Return the text for the journal, which stores level and time itself and allows newlines."""
     return f"{record.name.removeprefix('raftd.')}: " + "\n".join(_sentences(record))
 
 
 def _sentences(record: logging.LogRecord) -> list[str]:
-    """The record's text, then the traceback if there is one, with printable characters only."""
+    """Return the lines of the message and its traceback, with unprintable characters escaped."""
     lines = [record.getMessage()]
     if record.exc_info:
         lines += logging.Formatter().formatException(record.exc_info).splitlines()

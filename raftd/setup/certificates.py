@@ -1,6 +1,6 @@
-"""`raftd certificates`: makes the certificates for encrypted connections, with openssl(1).
+"""`raftd certificates`: creates the TLS certificates of the nodes, with openssl(1).
 
-The cluster's certificate authority (raftd.config.authority) signs those of the nodes.
+The cluster's certificate authority (raftd.config.authority) signs them.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def certificates(
 
 
 def _demand_name(name: str) -> None:
-    """Raises click.UsageError."""
+    """Raise click.UsageError unless `name` is valid for a node and for a certificate."""
     try:
         settings.name(name)
     except settings.Wrong as wrong:
@@ -107,7 +107,7 @@ def _say_how_to_copy(place: Path, names: tuple[str, ...], *, is_used_here: bool)
 
 
 def _addresses(directory: Path) -> dict[str, str]:
-    """Name -> address of all nodes in the configurations in `directory`."""
+    """Return name -> address for all nodes in the configurations in `directory`."""
     found: dict[str, str] = {}
     for file in directory.glob("*.toml"):
         with contextlib.suppress(ConfigError):
@@ -116,7 +116,7 @@ def _addresses(directory: Path) -> dict[str, str]:
 
 
 def _authority(place: Path, *, make: bool) -> None:
-    """Check that the files of the authority exist. With `make`, create them if all are missing."""
+    """Check that the files of the CA exist. With `make`, create them if all are missing."""
     earlier_authority.adopt(place)
     files = [place / f"{authority.NAME}.{suffix}" for suffix in ("pem", "key", "issued")]
     lost = [file for file in files if not file.exists()]

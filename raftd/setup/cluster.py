@@ -34,7 +34,7 @@ PEER_SOCKET = "peer.sock"
 
 
 def _milliseconds(text: str) -> int:
-    """click reports the ValueError. The range is checked with the configuration."""
+    """Parse a duration. click reports a ValueError, and the configuration checks the range."""
     try:
         return int(text)
     except ValueError:
@@ -122,8 +122,8 @@ def cluster(
 
 
 def _usable(directory: Path) -> Path:
-    """The absolute path of `directory`. Raises click.BadParameter if it is too long for sockets."""
-    directory = Path(os.path.abspath(directory))  # noqa: PTH100 - links stay
+    """Return the absolute path. Raises click.BadParameter if it is too long for the sockets."""
+    directory = Path(os.path.abspath(directory))  # noqa: PTH100 - keeps symlinks
     try:
         settings.socket_path(str(directory / f"node{MAX_NODES}" / SOCKET))
     except settings.Wrong as wrong:
@@ -154,7 +154,7 @@ def _make(directory: Path) -> None:
 def _members(
     directory: Path, nodes: int | None, base_port: int | None, *, allow_plaintext: bool
 ) -> dict[str, str]:
-    """Name -> address: as the data in `directory` has them if there is any, otherwise as asked."""
+    """Return name -> address, from the existing cluster in `directory` or else from the options."""
     if not _names_in(directory / "node1") - {CONFIGURATION, SOCKET, PEER_SOCKET}:
         return _addresses(directory, nodes or DEFAULT_NODES, base_port, "tls+tcp")
     there, first, was_allowed = _first_start(directory / "node1" / CONFIGURATION)
@@ -177,14 +177,16 @@ def _members(
 
 
 def _first_start(file: Path) -> tuple[int, address.Address, bool]:
-    """The number of nodes, the address of node1, and whether plaintext is allowed. The file need
-    not be valid as a whole: it may lack that permission, or have a mistyped option."""
+    """Return the number of nodes, the address of node1, and whether plaintext is allowed.
+
+    The file need not be valid as a whole: it may lack allow_plaintext, or have a mistyped option.
+    """
     try:
         top = toml_text.decode(file.read_text(encoding="utf-8-sig"))
         first = address.parse(settings.dialable_url(top["members"]["node1"]))
         return len(top["members"]), first, top.get("allow_plaintext") is True
     except (OSError, ValueError, LookupError, TypeError):
-        load_or_exit(file)  # says what is wrong
+        load_or_exit(file)  # reports the errors
         raise click.UsageError(f"{file} has no node1; choose another --data-dir") from None
 
 
@@ -200,14 +202,14 @@ def _addresses(directory: Path, nodes: int, base_port: int | None, scheme: str) 
 
 
 def _certify(place: Path, names: tuple[str, ...]) -> None:
-    """Each start renews the certificates, so that they do not expire."""
+    """Create or renew the certificates. Each start does this, so that they do not expire."""
     _make(place)
     with redirect_stdout(io.StringIO()):  # its advice is about other hosts
         click.get_current_context().invoke(certificates, names=names, directory=place, renew=True)
 
 
 def _names_in(directory: Path) -> set[str]:
-    """The names of the files there, or none if the directory does not exist."""
+    """Return the file names in `directory`, or an empty set if it does not exist."""
     try:
         return {path.name for path in directory.iterdir()}
     except (FileNotFoundError, NotADirectoryError):
@@ -251,7 +253,7 @@ def _write_configurations(
 
 
 def _toml(values: dict[str, object] | dict[str, str]) -> str:
-    """Lines of TOML. A JSON string of printable characters is a TOML string too."""
+    """Format `values` as TOML lines. A JSON string of printable characters is a TOML string too."""
     return "".join(
         f"{key} = {json.dumps(value, ensure_ascii=False)}\n"
         for key, value in values.items()

@@ -1,4 +1,4 @@
-"""`adopt`: writes ca.issued for an authority of the first release, which kept no such database."""
+"""Creates ca.issued for a CA from the first release, which did not keep this database."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from raftd.config import openssl, say
 from raftd.config.credentials import CredentialsError
 
 _SUBJECT = "/CN=ca"
-"""Later authorities have a random part in their name. If their database is missing, it is lost."""
+"""Later CAs have a random part in their name. If their database is missing, it was lost."""
 
 
 def adopt(place: Path) -> None:
-    """Does nothing for any other directory. Raises CredentialsError, OSError."""
+    """Create ca.issued if `place` has a CA from the first release, and otherwise do nothing.
+
+    Raises CredentialsError, OSError."""
     has = {name for name in ("ca.pem", "ca.key", "ca.issued", "crl.pem") if (place / name).exists()}
     if has != {"ca.pem", "ca.key"} or _fields(place / "ca.pem")["subject"] != _SUBJECT:
         return

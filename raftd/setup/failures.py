@@ -1,4 +1,4 @@
-"""`exit_statuses`: how a command ends if a file, the data directory or openssl fails."""
+"""Maps failures of files, the data directory and openssl to a message and an exit status."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MISTAKES = (
 
 @contextmanager
 def exit_statuses() -> Iterator[None]:
-    """Report an error in one sentence, and end the process with the documented exit status."""
+    """Report an error in one line, and exit with the documented status."""
     try:
         yield
     except (StorageError, CredentialsError) as error:

@@ -17,7 +17,9 @@ from raftd.setup.output import say_tokens
 
 
 def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
-    """The first of `members` is on this host. A repetition makes new tokens."""
+    """Start the first of `members` on this host, and print tokens for the others.
+
+    Running this again creates new tokens. Returns the result for `-o json`."""
     name, url = next(iter(members.items()))
     node = LocalNode(name, url)
     document, keyring = node.read()

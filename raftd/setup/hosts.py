@@ -1,4 +1,4 @@
-"""The nodes of a new cluster: asks for them, reads their addresses, finds those of this host."""
+"""Prompts for and parses the nodes of a new cluster, and finds those that are on this host."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def ask() -> Iterator[str]:
 
 
 def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
-    """Read words like NAME=ADDRESS. Returns name -> address. Raises click.UsageError."""
+    """Parse NAME=ADDRESS arguments into name -> address. Raises click.UsageError."""
     found: dict[str, str] = {}
     used: dict[str, int] = {}
     for word in given:
@@ -63,7 +63,7 @@ def ask_for_tls() -> bool:
 
 
 def is_here(url: str) -> bool:
-    """True if the address belongs to this host, so a socket can be bound to it."""
+    """Return whether the address belongs to this host, so that a socket can be bound to it."""
     for family, place in _resolved(url):
         try:
             with socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -75,7 +75,7 @@ def is_here(url: str) -> bool:
 
 
 def unknown(members: dict[str, str]) -> Iterator[str]:
-    """Yields a sentence for each host name that this host cannot resolve."""
+    """Yield a warning for each host name that this host cannot resolve."""
     for name, url in members.items():
         if not list(_resolved(url)):
             host = address.parse(url).host

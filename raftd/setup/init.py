@@ -138,7 +138,7 @@ def _write_files(
 
 
 def _host(url: str) -> str:
-    """The host as scp(1) expects it."""
+    """Return the host of `url` in the form that scp(1) expects."""
     host = address.parse(url).host
     return f"[{host}]" if ":" in host else host
 

@@ -1,4 +1,4 @@
-"""`raftd join`: reads a token, and makes this host the member that it is for."""
+"""`raftd join`: reads a join token, and adds this host to the cluster as the token's member."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""`LocalNode`: configuration, data directory and unit of a node that gets its own key on this host.
+"""Manages the configuration, data directory and systemd unit of a local node with its own key.
 
-If something is wrong, its methods say what and end the process, or raise what
+On an error, the methods of `LocalNode` either print it and exit, or raise an exception that
 raftd.setup.failures reports.
 """
 
@@ -40,7 +40,10 @@ _OF_ANOTHER_CLUSTER = {"join", "members", "advertise", "cluster", "tls", "allow_
 
 
 class LocalNode:
-    """Settings in an existing file, such as data_dir and listen, are kept. `old` has them."""
+    """A node that is being set up on this host.
+
+    `old` holds the settings of an existing configuration file. Those that do not describe a
+    cluster, such as data_dir and listen, are kept."""
 
     def __init__(self, name: str, url: str, file: Path | None = None) -> None:
         self.name = name
@@ -57,7 +60,9 @@ class LocalNode:
         self._unit = f"raftd@{name}"
 
     def write_configuration(self, more: Mapping[str, object]) -> None:
-        """`more` are further settings. A name such as "limits.history_days" has its table."""
+        """Write the configuration with the additional settings `more`.
+
+        A dotted name such as "limits.history_days" refers to a setting in a table."""
         settings = dict(self._settings)
         for name, value in more.items():
             table, dot, key = name.partition(".")
@@ -67,7 +72,7 @@ class LocalNode:
         new_file.remove_trial()
 
     def demand_address(self, advice: str) -> None:
-        """This must be the right host, and the port must be free."""
+        """Exit unless the node's address belongs to this host and its port is free."""
         url = self.config.advertise
         if "listen" not in self.old and not hosts.is_here(url):
             for unknown in hosts.unknown({self.name: url}):
@@ -84,7 +89,9 @@ class LocalNode:
     # ---- the data directory
 
     def read(self) -> tuple[NodeDocument | None, Keyring]:
-        """What is there, also while the node runs. No document: it has never been started."""
+        """Return the node document and the keyring. This also works while the node runs.
+
+        The document is None if the node has never been started."""
         directory = self.config.data_dir
         with _as_owner(directory):
             return node_in(REAL_FILES, directory), KeyStore(directory).load()
@@ -109,7 +116,7 @@ class LocalNode:
     # ---- the daemon
 
     def start(self) -> bool:
-        """Enable and start the unit. If there is none, say what to do and return False."""
+        """Enable and start the unit. If there is none, print instructions and return False."""
         if not self._has_unit():
             click.echo(f"Start the node:  raftd run --config {shlex.quote(str(self.file))}")
             return False
@@ -122,7 +129,7 @@ class LocalNode:
             self._demand("stop")
 
     def call(self, method: str, **parameters: object) -> dict[str, Any]:
-        """Raises CallFailed."""
+        """Call a method on the node's socket. Raises CallFailed."""
         with closing(BlockingConnection(self.config.socket, timeout=10)) as client:
             return client.call(f"{NODE}.{method}", parameters)
 
@@ -148,8 +155,10 @@ class LocalNode:
 
 @contextmanager
 def _as_owner(directory: Path) -> Iterator[None]:
-    """Root uses another user's directory only with that user's rights. A new one belongs to root
-    until systemd starts the unit, which gives it to the node's user."""
+    """If running as root, switch to the user who owns `directory` or its nearest non-root parent.
+
+    A new directory belongs to root until systemd starts the unit and gives it to the node's user.
+    """
     user, group, mask = os.geteuid(), os.getegid(), os.umask(0o022)
     there = [each.stat() for each in (directory, *directory.parents) if each.exists()]
     owner = next((each for each in there if each.st_uid != 0), None)

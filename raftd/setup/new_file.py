@@ -30,7 +30,7 @@ class Kept(Exception):
 
 
 def text_of(members: dict[str, str], cluster: str, trusted: bool) -> str:
-    """The configuration for all nodes. It has no name, because the name of its file is used."""
+    """Return the configuration for all nodes. It omits `name`, which defaults to the file name."""
     lines = [
         "# Written by `raftd init`. All settings: raftd.toml(5). The members are read at the first",
         "# start of the node. Later, change them with `raftctl members`.",
@@ -52,7 +52,7 @@ def text_of(members: dict[str, str], cluster: str, trusted: bool) -> str:
 
 
 def with_members(text: str, members: dict[str, str]) -> str:
-    """The configuration `text` with these [members] and without `join`, for a new cluster."""
+    """Return the configuration `text` with these [members] and no `join`, for a new cluster."""
     lines, table = [], ""
     for line in text.splitlines():
         if header := _TABLE.match(line):
@@ -68,7 +68,7 @@ def with_members(text: str, members: dict[str, str]) -> str:
 
 def write(file: Path, text: str, *, force: bool, check_data: bool) -> Config:
     """Write `text` to `file` and report that. If it is not a valid configuration, report why and
-    end the process. With `check_data`, also refuse if the node has been started before."""
+    exit. With `check_data`, also refuse if the node has been started before."""
     try:
         done = _write(file, text, force=force, check_data=check_data)
     except Kept as kept:
@@ -78,8 +78,8 @@ def write(file: Path, text: str, *, force: bool, check_data: bool) -> Config:
 
 
 def is_trial(file: Path) -> bool:
-    """True if this is the file of a new installation and nobody has changed it: its last line has
-    the SHA-256 of the others."""
+    """Return whether this is the unmodified file of a new installation, whose last line has the
+    SHA-256 of the other lines."""
     try:
         text, _, digest = file.read_bytes().rpartition(b"# ")
     except OSError:
@@ -88,7 +88,7 @@ def is_trial(file: Path) -> bool:
 
 
 def is_configured() -> bool:
-    """True if this host has a configuration besides that of a new installation."""
+    """Return whether this host has a configuration besides that of a new installation."""
     return not all(map(is_trial, places.configuration_directory().glob("*.toml")))
 
 
@@ -138,7 +138,7 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
 
 
 def _old(file: Path) -> str | None:
-    """The content of the file. None if there is no file, or only that of a new installation."""
+    """Return the file's content, or None if it is missing or is that of a new installation."""
     if is_trial(file):
         return None
     try:
@@ -150,7 +150,7 @@ def _old(file: Path) -> str | None:
 
 
 def _data(file: Path) -> Path | None:
-    """The data directory of this configuration's node, if the node has been started before."""
+    """Return the data directory of this configuration's node, if the node has ever been started."""
     directory = places.data_directory(file.stem, system=places.is_system(file))
     try:
         return directory if any(directory.iterdir()) else None

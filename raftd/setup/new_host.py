@@ -1,6 +1,6 @@
 """The steps of `raftd join`: `join` returns when the leader has reached the new node.
 
-Each step can be repeated. The key is durable before a member hears of it, and the configuration is
+Each step is idempotent. The key is durable before any member learns of it, and the configuration is
 written last, so that systemd never starts a node that has not been admitted.
 """
 
@@ -29,9 +29,9 @@ from raftd.wire import address, joining
 from raftd.wire.joining import Invitation, JoinRefused, JoinRequest, JoinResponse
 
 LEADER_TIMEOUT = 20.0
-"""Seconds for the leader to reach the new node."""
+"""Seconds to wait for the leader to reach the new node."""
 PROMOTION_TIMEOUT = 5.0
-"""Seconds for it to become a voter, so that `raftctl status` shows that right after this."""
+"""Seconds to wait for the promotion to voter, so that a following `raftctl status` shows it."""
 
 
 def join(invitation: Invitation) -> dict[str, object]:
@@ -72,7 +72,7 @@ def join(invitation: Invitation) -> dict[str, object]:
 
 
 def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool) -> JoinResponse:
-    """Ask one member after the other, until one has a final answer."""
+    """Send the join request to each member in turn, until one gives a final response."""
     request = joining.encode(
         JoinRequest(node.name, invitation.secret, key.certificate, features.SUPPORTED, has_data)
     )
@@ -116,7 +116,7 @@ def _give_up(name: str, refusals: dict[str, str], reasons: list[str]) -> NoRetur
 
 
 def _refresh(node: LocalNode, old: Roster, new: Roster) -> None:
-    """Tell a member the certificates of the others, unless it knows them."""
+    """Stop the node and save the other members' current certificates, if they have changed."""
     if new.index <= old.index or new.members.keys == old.members.keys:
         return
     node.stop()

@@ -1,4 +1,4 @@
-"""What the commands with tokens print: the option `-o json`, and `say_tokens`."""
+"""The output of `raftd init` and `raftd join`: the `-o json` option, and join tokens."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OUTPUT = click.option(
 
 
 def report(output: str, command: Callable[[], Mapping[str, object]]) -> None:
-    """Run a command that prints sentences and returns its result for programs."""
+    """Run `command`. For JSON output, send its text to stderr and print its result as JSON."""
     with exit_statuses(), redirect_stdout(sys.stderr if output == "json" else sys.stdout):
         result = command()
     if output == "json":

@@ -1,8 +1,8 @@
 """`supervise`: runs several processes in the foreground, and shows their output with their names.
 
-It restarts no process. A signal stops them one after another, so that a leader can hand over to the
-nodes that are left. A second signal kills them. If this process is killed, the kernel stops its
-children (prctl(2), PR_SET_PDEATHSIG).
+It restarts no process. A signal stops them one after another, so that a leader can transfer
+leadership to the remaining nodes. A second signal kills them. If this process is killed, the kernel
+stops its children (prctl(2), PR_SET_PDEATHSIG).
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class Child(msgspec.Struct, frozen=True):
 
 
 def supervise(children: Sequence[Child]) -> int:
-    """Run `children` until they have all ended; SIGINT, SIGTERM or SIGHUP stops them.
+    """Run `children` until they have all exited; SIGINT, SIGTERM or SIGHUP stops them.
 
-    Returns the exit status: 0 if a signal stopped them and all ended normally, otherwise 1.
+    Returns the exit status: 0 if a signal stopped them and all exited normally, otherwise 1.
     """
     return trio.run(_Supervisor(children).run)
 
@@ -74,9 +74,10 @@ class _Process:
         self._popen.send_signal(number)
 
     async def wait(self) -> int:
-        """The exit status, or the negative number of the signal that killed the process."""
-        # Not every Python has os.pidfd_open. Only this thread reaps, so `send` hits no stranger.
-        with suppress(ChildProcessError):  # `send` has noticed the end
+        """Wait for the exit status, or the negated number of the signal that killed the process."""
+        # Not every Python has os.pidfd_open. Only this thread reaps the child, so `send` cannot
+        # signal another process that has reused the PID.
+        with suppress(ChildProcessError):  # `send` has already reaped the child
             await trio.to_thread.run_sync(
                 os.waitid, os.P_PID, self.pid, os.WEXITED | os.WNOWAIT, abandon_on_cancel=True
             )
@@ -185,14 +186,14 @@ def _ending(status: int) -> str:
 
 
 def _import_path() -> str:
-    """PYTHONPATH for a child, so that it imports the same files as this process."""
+    """Return PYTHONPATH for a child, so that it imports the same files as this process."""
     own = str(Path(__file__).parents[2])
     rest = os.environ.get("PYTHONPATH")
     return os.pathsep.join([own, rest] if rest else [own])
 
 
 def _end_with(parent: int) -> Callable[[], None]:
-    """What a new child must call first: the kernel then sends it SIGTERM when `parent` dies."""
+    """Return a `preexec_fn` that makes the kernel send the child SIGTERM when `parent` dies."""
     prctl = ctypes.CDLL(None).prctl
 
     def set_it() -> None:
