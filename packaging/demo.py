@@ -37,13 +37,13 @@ def main() -> int:
         try:
             demo.play()
         except Unexpected as error:
-            print(f"\ndemo: {error}\n\nWhat the nodes said:\n{demo.said()}", flush=True)
+            print(f"\ndemo: {error}\n\nOutput of the nodes:\n{demo.said()}", flush=True)
             return 1
         except KeyboardInterrupt:
             return 130
         finally:
             demo.clean_up()
-    print(f"\nAll as it should be, in {time.monotonic() - started:.0f} seconds.")
+    print(f"\nThe demo passed all checks in {time.monotonic() - started:.0f} seconds.")
     return 0
 
 
@@ -55,7 +55,7 @@ class Demo:
         self._written = {"fruit/apple": "red", "fruit/lemon": "yellow", "fruit/plum": "blue"}
 
     def play(self) -> None:
-        heading("Three nodes, each a process of its own, in an empty directory")
+        heading("Start three nodes as separate processes in an empty directory")
         cluster = self.start("cluster", "--data-dir", ".")
         leader = self.leadership(NODES)["leader"]
         self.print_said(" started, pid ", " raft: ")
@@ -88,9 +88,9 @@ class Demo:
             self.check_all(node)
         self.show(survivors[1], "log", "tail", "-n", "12")
 
-        heading(f"{leader} comes back with what it had, and catches up")
+        heading(f"Restart {leader} with its data, and let it catch up")
         self.start("run", "--config", f"{leader}/raftd.toml")
-        self.wait("the node catches up", lambda: self.has_caught_up(leader, new_leader))
+        self.wait("the node to catch up", lambda: self.has_caught_up(leader, new_leader))
         self.check_all(leader)
         self.show(leader, "status")
 
@@ -99,9 +99,9 @@ class Demo:
         for process in reversed(self._processes):
             process.send_signal(signal.SIGINT)
         for process in self._processes:
-            expect(process.wait(PATIENCE_S) == 0, "everything stops in order")
+            expect(process.wait(PATIENCE_S) == 0, "all processes stop cleanly")
         self.print_said("cluster | ", before=before)
-        expect(cluster.returncode == 0, "the cluster stops in order")
+        expect(cluster.returncode == 0, "the cluster stops cleanly")
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         print(f"$ raftd {' '.join(arguments)} &", flush=True)
@@ -133,7 +133,7 @@ class Demo:
         done = self.raftctl(node, *arguments)
         text = done.stdout.rstrip("\n")
         print(text + "\n" if "\n" in text else text, flush=True)
-        expect(done.returncode == 0, f"raftctl ended with status {done.returncode}, 0 is right")
+        expect(done.returncode == 0, f"raftctl exits with status 0, not {done.returncode}")
         return text
 
     def status(self, node: str) -> dict[str, Any]:
@@ -172,7 +172,7 @@ class Demo:
             words = line.split()
             if words[2:5] == [node, "started,", "pid"]:
                 return int(words[5].rstrip(":"))
-        raise Unexpected(f"raftd cluster did not say the process id of {node}")
+        raise Unexpected(f"raftd cluster did not print the process ID of {node}")
 
     def said(self) -> str:
         return self._log.read_text(errors="replace") if self._log.exists() else ""
@@ -187,9 +187,9 @@ class Demo:
         deadline = time.monotonic() + PATIENCE_S
         while not condition():
             if self._processes[0].poll() is not None:
-                raise Unexpected("the cluster has ended")
+                raise Unexpected("the cluster has exited")
             if time.monotonic() > deadline:
-                raise Unexpected(f"waited {PATIENCE_S:.0f} seconds in vain for {what}")
+                raise Unexpected(f"timed out after {PATIENCE_S:.0f} seconds waiting for {what}")
             time.sleep(PAUSE_S)
 
     def clean_up(self) -> None:
@@ -237,7 +237,7 @@ class Client:
     def stop(self) -> dict[str, str]:
         self._stop.set()
         self._thread.join(PATIENCE_S)
-        print(f"Acknowledged meanwhile: {len(self._acknowledged)} writes.")
+        print(f"Acknowledged during the test: {len(self._acknowledged)} writes.")
         for failure in self._failures[:1]:
             print(f"Not acknowledged: {len(self._failures)}. {failure}")
         return self._acknowledged
@@ -250,7 +250,7 @@ def heading(text: str) -> None:
 
 def expect(fact: bool, what: str) -> None:
     if not fact:
-        raise Unexpected(f"this should be so, and is not: {what}")
+        raise Unexpected(f"check failed: {what}")
 
 
 if __name__ == "__main__":

@@ -20,9 +20,9 @@ class ExitStatus(IntEnum):
 MEANINGS: dict[int, str] = {
     ExitStatus.OK: "success",
     ExitStatus.FAILED: "unexpected failure",
-    ExitStatus.USAGE: "wrong command line",
-    ExitStatus.DAMAGED: "data damaged, or of another node, cluster or version of raftd",
+    ExitStatus.USAGE: "invalid command line",
+    ExitStatus.DAMAGED: "data is corrupt, or from another node, cluster or raftd version",
     ExitStatus.IO_FAILED: "a file cannot be read or written, or an fsync failed",
     ExitStatus.TRY_AGAIN: "try again: disk full, no leader, or address, socket or directory in use",
-    ExitStatus.CONFIGURATION: "bad configuration, certificate or token",
+    ExitStatus.CONFIGURATION: "invalid configuration, certificate or token",
 }

@@ -82,6 +82,6 @@ def patiently(call: Callable[..., T], *args: object) -> T:
             if error.errno not in OUT_OF_FILES:
                 raise
             if not waiting:
-                log.warning("waiting until this process may open another file: %s", error)
+                log.warning("waiting for a free file descriptor: %s", error)
                 waiting = True
         time.sleep(RETRY_INTERVAL)

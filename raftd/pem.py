@@ -28,7 +28,7 @@ TRUSTED_CERTIFICATE = "TRUSTED CERTIFICATE"
 
 _NAMES = {
     CERTIFICATE: "certificate",
-    REVOCATION_LIST: "list of revoked certificates",
+    REVOCATION_LIST: "revocation list",
     PRIVATE_KEY: "private key",
 }
 _MARKER = re.compile(r"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
@@ -90,7 +90,7 @@ def _blocks(text: str, kind: str) -> Iterator[Block]:
             is_alone_on_its_line = not indentation and not _visible(body.partition("\n")[0])
             if is_alone_on_its_line:  # otherwise the marker is only mentioned in a comment
                 line = text.count("\n", 0, begin.start()) + 1
-                raise PemError(f"has a damaged {_NAMES[kind]} at line {line} ({error})") from None
+                raise PemError(f"has a corrupt {_NAMES[kind]} at line {line} ({error})") from None
 
 
 def _kind(label: str) -> str:

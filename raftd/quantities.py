@@ -47,7 +47,7 @@ def duration_s(text: str, unit: str = "s") -> float:
     while part := re.match(rf"{_NUMBER}\s*([^\W\d_]+|$)\s*", rest):
         name = part[3] or unit
         if name == "M" and any(char in "HDS" for char in text):
-            raise ValueError(f"M in {_quoted(text)} would mean months; write min or months")
+            raise ValueError(f"M in {_quoted(text)} would mean months; use min or months")
         length_us = _TIMES_US.get("month" if name == "M" else name.lower())
         if length_us is None:
             break
@@ -55,7 +55,7 @@ def duration_s(text: str, unit: str = "s") -> float:
         rest = rest[part.end() :]
         if not rest:
             return total_us / _SECOND_US
-    raise ValueError(f"{_quoted(text)} is not a duration; write one such as 90s, 1.5h or 1h30min")
+    raise ValueError(f"{_quoted(text)} is not a duration; use a value such as 90s, 1.5h or 1h30min")
 
 
 def size_bytes(text: str) -> int:
@@ -66,7 +66,9 @@ def size_bytes(text: str) -> int:
     """
     match = re.fullmatch(rf"{_NUMBER}\s*([a-z]*)", text.strip().lower())
     if match is None or match[3] not in _SIZES or (match[2] and _SIZES[match[3]] == 1):
-        raise ValueError(f"{_quoted(text)} is not a size; write one such as 512KiB, 64MiB or 2GiB")
+        raise ValueError(
+            f"{_quoted(text)} is not a size; use a value such as 512KiB, 64MiB or 2GiB"
+        )
     return _scaled(match, _SIZES[match[3]])
 
 

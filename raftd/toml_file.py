@@ -26,7 +26,7 @@ def read(path: str | os.PathLike[str]) -> str:
     with open(path, "rb") as file:  # noqa: PTH123 - pathlib would cost each agent 0.6 MB
         content = file.read(MAX_FILE_BYTES + 1)
     if len(content) > MAX_FILE_BYTES:
-        raise ValueError(f"has over {MAX_FILE_BYTES} bytes; is it a configuration?")
+        raise ValueError(f"is larger than {MAX_FILE_BYTES} bytes; is this a configuration file?")
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
@@ -40,7 +40,7 @@ def decode(text: str, parse: Callable[[str], dict[str, Any]] = tomllib.loads) ->
         raise ValueError("is nested too deeply; two levels are enough") from None
     except ValueError as error:
         twice = _given_twice(text) if re.search("overwrite|twice", str(error)) else None
-        sentence = twice or f"is not TOML: {error}{_place(text, str(error))}; fix it there"
+        sentence = twice or f"is not valid TOML: {error}{_place(text, str(error))}; fix the syntax"
         raise ValueError(sentence) from None
 
 

@@ -43,7 +43,7 @@ def test_opening_waits_until_a_file_is_free(
 
     assert patiently(opening, "a") == "a"
     assert caplog.messages == [
-        "waiting until this process may open another file: [Errno 24] Too many open files: 'a'"
+        "waiting for a free file descriptor: [Errno 24] Too many open files: 'a'"
     ]
     failures = [ENOENT]
     with pytest.raises(FileNotFoundError):

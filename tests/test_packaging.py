@@ -239,4 +239,4 @@ def test_the_demo_passes() -> None:
         [sys.executable, PACKAGING / "demo.py"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "All as it should be" in done.stdout
+    assert "The demo passed all checks" in done.stdout

@@ -49,7 +49,7 @@ def test_systemd_reads_them_alike():
     "text", ["", "h", "-1s", "1,5h", "1 000", "1.2.3s", "1:30", "5x", "nan", "1H30M", "9" * 400]
 )
 def test_no_duration(text):
-    with pytest.raises(ValueError, match="; write "):
+    with pytest.raises(ValueError, match="; use "):
         duration_s(text)
 
 
@@ -75,7 +75,7 @@ def test_settings_take_units():
     assert LIMITS["history_bytes"]("64MiB") == 64 << 20
     assert [LIMITS["history_days"](each) for each in ("2w", "14", 14)] == [14, 14, 14]
     assert SETTINGS["election_timeout_ms"](["700", "1.1s"]) == (700, 1100)
-    with pytest.raises(Wrong, match=r"'36h' is 1\.5 days; write a whole number"):
+    with pytest.raises(Wrong, match=r"'36h' is 1\.5 days; use a whole number"):
         LIMITS["history_days"]("36h")
     with pytest.raises(Wrong, match="'1GiB' is out of range"):
         LIMITS["entry_bytes"]("1GiB")

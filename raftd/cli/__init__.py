@@ -28,11 +28,11 @@ Exit statuses:
 
 \b
 Environment:
-  RAFTD_LOG          log levels, instead of `log` in the configuration: debug,
-                     or info,raft=debug (modules: raft node storage state
-                     transport varlink daemon)
-  RAFTD_STATE_TRACE  directory for traces of the algorithm, instead of
-                     `state_trace` in the configuration
+  RAFTD_LOG          Log levels, such as debug or info,raft=debug. Overrides
+                     `log` in the configuration. The modules are raft, node,
+                     storage, state, transport, varlink, http, etcd, daemon.
+  RAFTD_STATE_TRACE  Directory for traces of the Raft algorithm. Overrides
+                     `state_trace` in the configuration.
 """
 
 
@@ -53,13 +53,17 @@ class _Commands(click.Group):
 )
 @click.version_option(__version__, prog_name="raftd", message="%(prog)s %(version)s")
 def cli() -> None:
-    """A Raft consensus daemon: a replicated log and key-value store on 3 to 7 hosts.
+    """Set up, run and recover the nodes of a high-availability cluster.
+
+    raftd is a high-availability cluster manager for Debian. It runs services, floating addresses
+    (virtual IPs) and timers on at most one host, and fails them over when that host fails. The
+    hosts share a Raft-replicated key-value store that supports etcd's v3 API.
 
     \b
     Try it on one host, as any user:  raftd cluster --data-dir ~/raftd-demo
-    Set up real hosts, as root:       raftd init --tokens   (on the first)
-                                      raftd join            (on the others)
-    Use and administer it:            raftctl --help
+    Create a cluster, as root:        raftd init --tokens   (first host)
+                                      raftd join            (other hosts)
+    Operate a running cluster:        raftctl --help
     """
 
 

@@ -136,7 +136,7 @@ def revoke(place: Path, names: tuple[str, ...]) -> None:
     for name in names:
         found = [line for line in lines if line[5] == f"/CN={name}"]
         if not found:
-            raise NotIssued(f"{database}: no certificate was made for {name} with this authority")
+            raise NotIssued(f"{database}: this CA has not issued a certificate for {name}")
         for line in found:
             if line[0] == "V":
                 line[0], line[2] = "R", _time(-BACKDATED_S)[2:]

@@ -21,10 +21,15 @@ CONFIGURATION_FILE = click.Path(path_type=Path, readable=False)
 """click does not check whether the file can be read: `load_or_exit` reports that with the rest."""
 
 
-@click.command("check-config", short_help="Check a configuration.")
+@click.command("check-config", short_help="Validate a configuration file.")
 @click.argument("file", type=CONFIGURATION_FILE)
 def check_config(file: Path) -> None:
-    """Check a configuration FILE and show all settings. Exit status 78 if a node cannot use it."""
+    """Validate a configuration FILE and print the effective settings.
+
+    Run this before you restart a node with a changed configuration. The command also checks the
+    certificate files that the configuration uses. If a node cannot use the configuration, the
+    command reports the errors and exits with status 78.
+    """
     config = load_or_exit(file)
     for warning in config.warnings:
         say.warning(warning)
@@ -101,7 +106,8 @@ def only_configuration() -> Path:
     files = sorted(directory.glob("*.toml"))
     if len(files) != 1:
         say.fail(
-            f"{len(files) or 'no'} configurations in {directory}; name one with --config FILE",
+            f"found {len(files) or 'no'} configurations in {directory}; specify one with --config"
+            " FILE",
             ExitStatus.USAGE,
         )
     return files[0]

@@ -126,12 +126,12 @@ def cluster_id(config: Config) -> bytes:
 _TABLES = ("members", "tls", "limits", "etcd", "metrics")
 _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "segment_bytes", "an entry must fit into a segment"),
-    ("entry_bytes", ENTRY_OVERHEAD_BYTES, "uncommitted_bytes", "else large entries are rejected"),
+    ("entry_bytes", ENTRY_OVERHEAD_BYTES, "uncommitted_bytes", "large entries would be rejected"),
     (
         "append_bytes",
         0,
         "log_memory_bytes",
-        "else the leader reads the log from disk for its followers",
+        "the leader would have to read the log from disk for its followers",
     ),
     ("segment_bytes", 0, "snapshot_log_bytes", "a snapshot frees whole segments only"),
 )
@@ -240,7 +240,7 @@ class _Reading:
                 self._problem(
                     f"limits.{large}",
                     f"{limits[large]} is too small for {small} = {limits[small]} ({why}); "
-                    f"make it {limits[small] + extra} or more",
+                    f"set it to {limits[small] + extra} or more",
                 )
         self._fit_log_tail(limits, given="log_tail_bytes" in table)
         return limits
@@ -258,8 +258,8 @@ class _Reading:
         elif tail > whole // 2:
             self._problem(
                 "limits.log_tail_bytes",
-                f"{tail} is over half of snapshot_log_bytes = {whole}; write {whole // 2} or less, "
-                f"or make that {tail * 2} or more",
+                f"{tail} is more than half of snapshot_log_bytes = {whole}; set it to {whole // 2} "
+                f"or less, or raise snapshot_log_bytes to {tail * 2} or more",
             )
 
     def _tls(self, name: str, table: object, urls: list[str | None]) -> TlsFiles | None:
@@ -299,7 +299,7 @@ class _Reading:
     def _members(self, table: object, *, joins: bool) -> dict[str, str]:
         if not isinstance(table, dict) or not table:
             example = '[members] on one line and node1 = "tls+tcp://192.0.2.1:7001" on the next'
-            self._problem("members", f"no members are given; write {example}, for all nodes")
+            self._problem("members", f"no members are listed; write {example}, for all nodes")
             return {}
         alone = len(table) == 1 and not joins
         members: dict[str, str] = {}
@@ -310,7 +310,7 @@ class _Reading:
             except Wrong as wrong:
                 text = _unknown(key, {}) if key in settings.SETTINGS else str(wrong)
                 if isinstance(value, dict):
-                    text = 'is a table; write a name with a dot in quotes, "node.1" = ...'
+                    text = 'is a table; quote a name that contains a dot, as in "node.1" = ...'
                 self._problem(f"members.{key}", text)
                 continue
             twin = next((name for name, other in members.items() if other == url), None)
@@ -334,7 +334,9 @@ class _Reading:
     def _check_membership(self, name: str, declared: object) -> None:
         if isinstance(declared, dict) and declared and name not in declared:
             names = show(", ".join(declared))
-            self._problem("name", f"{name} is not one of [members] ({names}); correct one of them")
+            self._problem(
+                "name", f"{name} is not listed in [members] ({names}); correct name or [members]"
+            )
 
     def _check_times(self, values: dict[str, Any]) -> None:
         key = "heartbeat_interval_ms"
@@ -345,13 +347,13 @@ class _Reading:
             self._problem(
                 key,
                 f"{heartbeat} must be below the shortest election timeout, {shortest}; "
-                f"write {max(1, shortest // 10)}, or raise election_timeout_ms",
+                f"set it to {max(1, shortest // 10)}, or raise election_timeout_ms",
             )
         elif heartbeat * 3 > shortest:
             self._warn(
                 key,
                 f"{heartbeat} is over a third of the shortest election timeout, {shortest}: one "
-                "late heartbeat may depose a leader; lower it, or raise election_timeout_ms",
+                "late heartbeat may trigger an election; lower it, or raise election_timeout_ms",
             )
 
     def _add_places(self, name: str, values: dict[str, Any], given: Mapping[str, object]) -> None:
@@ -374,14 +376,15 @@ class _Reading:
         if advertise != own:
             self._problem(
                 "advertise",
-                f"{advertise} is not {own}, which [members] gives for {name}; make them equal",
+                f"{advertise} differs from {own}, the address of {name} in [members]; use the same "
+                "address in both",
             )
         url = values.setdefault("listen", advertise)
         if address.are_mixed([url, *members.values()]):
             self._problem(
                 "members",
-                "some addresses are ipc://, which work on one host only, and some are not; use one "
-                "kind for all",
+                "ipc:// addresses, which work on one host only, are mixed with network addresses; "
+                "use one kind for all members",
             )
         if not url:
             return
@@ -392,7 +395,7 @@ class _Reading:
         if own and listen.is_encrypted != address.parse(own).is_encrypted:
             self._warn("listen", f"{listen} and {own}: only one of them is encrypted")
         if own and listen.is_loopback and not address.parse(own).is_loopback:
-            self._warn("listen", f"no other host can reach {listen}; write {own}, or leave it out")
+            self._warn("listen", f"no other host can reach {listen}; use {own}, or remove listen")
 
     def _refuse_plaintext(self, url: str, values: dict[str, Any], *, alone: bool) -> None:
         """Report a plaintext address that is not allowed. A single node gets only a warning, and
@@ -400,15 +403,15 @@ class _Reading:
         if not alone:
             self._problem(
                 "listen",
-                f"anyone who reaches {url} can read and change all data; write tls+tcp:// "
-                "addresses, or allow_plaintext = true",
+                f"anyone who can reach {url} can read and change all data; use tls+tcp:// "
+                "addresses, or set allow_plaintext = true",
             )
             return
         values["listen"] = ""
         self._warn(
             "listen",
-            f"{url} stays closed, because it is not encrypted; before `raftctl members add`, write "
-            "tls+tcp://, or allow_plaintext = true",
+            f"not listening on {url}, because it is not encrypted; before `raftctl members add`, "
+            "use tls+tcp://, or set allow_plaintext = true",
         )
 
 
@@ -425,8 +428,8 @@ def _unknown(key: str, known: Mapping[str, object]) -> str:
     """Return the error message for an unexpected `key` in a table whose keys are `known`."""
     for name, table in (("limits", settings.LIMITS), ("tls", settings.TLS)):
         if key in table:
-            return f"is one of [{name}]; move it there"
+            return f"belongs in the table [{name}]; move it there"
     if key in settings.SETTINGS:
-        return "does not belong in a table; move it above the first line in brackets"
+        return "does not belong in a table; move it above the first table header"
     near = difflib.get_close_matches(key, [*known, *_TABLES], n=1)
-    return f"unknown; did you mean {near[0]}?" if near else "unknown; remove it"
+    return f"unknown setting; did you mean {near[0]}?" if near else "unknown setting; remove it"

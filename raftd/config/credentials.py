@@ -76,7 +76,7 @@ class Credentials(msgspec.Struct, frozen=True):
         )
         found = lifetimes.warnings(used, time.time())
         if self.untimely and not found:
-            found = [f"{self.file}: {self.untimely}: renew it, or set the host's clock"]
+            found = [f"{self.file}: {self.untimely}: renew it, or correct the host's clock"]
         stray = lifetimes.stray_lists(
             "crl.pem", self.revoked or "", self.authority + self.certificate
         )
@@ -118,7 +118,7 @@ def load(files: TlsFiles, name: str) -> Credentials:
             return msgspec.structs.replace(own, untimely=error.verify_message)
         raise CredentialsError(
             f"{files.cert_file}: peers would reject it: {error.verify_message.rstrip('.')}; it must"
-            f" be for {name}, and made with the authority in {files.ca_file}"
+            f" be issued for {name} by the CA in {files.ca_file}"
         ) from error
     except _OtherName as error:
         raise CredentialsError(
@@ -141,9 +141,7 @@ def read_pem(path: Path, *kinds: str, remedy: str = _COPY) -> str:
             raise CredentialsError(f"{path}: is not a regular file; give the path of the PEM file")
         return pem.extract(path.read_bytes(), *kinds)
     except PermissionError as error:
-        raise CredentialsError(
-            f"{path}: this node may not read it; run: chown {_user()} {path}"
-        ) from error
+        raise CredentialsError(f"{path}: permission denied; run: chown {_user()} {path}") from error
     except OSError as error:
         raise CredentialsError(f"{path}: cannot be read ({error.strerror}); {remedy}") from error
     except pem.PemError as error:
@@ -164,7 +162,7 @@ def read_authorities(path: Path, *optional: str, remedy: str = _COPY) -> str:
             )
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=b"".join(found))
     except (ssl.SSLError, ValueError) as error:
-        raise CredentialsError(f"{path}: has a damaged certificate; {remedy}") from error
+        raise CredentialsError(f"{path}: has a corrupt certificate; {remedy}") from error
     return text
 
 
@@ -177,8 +175,8 @@ def read_pair(cert_file: Path, key_file: Path, remedy: str = _COPY) -> tuple[str
         x509.load_key(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate, key)
     except ssl.SSLError as error:
         raise CredentialsError(
-            f"{key_file}: is not the key of {cert_file}, has a password, or one of the two is"
-            f" damaged ({error.reason})"
+            f"{key_file}: does not match {cert_file}, is protected by a password, or one of the"
+            f" two files is corrupt ({error.reason})"
         ) from error
     except OSError as error:
         raise CredentialsError(f"{key_file}: cannot be loaded ({error.strerror})") from error
@@ -192,7 +190,7 @@ def demand_private(key: Path) -> None:
     found = key.stat()
     if found.st_mode & 0o007 or (found.st_mode & 0o070 and found.st_gid != 0):
         raise CredentialsError(
-            f"{key}: other users may read this key; run: {give_key(key, _user())}"
+            f"{key}: other users can read this key; run: {give_key(key, _user())}"
         )
 
 
@@ -231,7 +229,7 @@ def _try_out(own: Credentials, crl_file: Path | None) -> None:
         try:
             refuse_revoked(context, own.revoked or "")
         except ssl.SSLError as error:
-            raise CredentialsError(f"{crl_file}: has a damaged revocation list; {_COPY}") from error
+            raise CredentialsError(f"{crl_file}: has a corrupt revocation list; {_COPY}") from error
         context.verify_flags |= x509.NO_CHECK_TIME
     certificate = shake_hands(server, client, own.name).getpeercert()
     assert certificate is not None

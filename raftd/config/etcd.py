@@ -16,7 +16,7 @@ def _version(value: object) -> str:
     """Validate an etcd version number. Raises Wrong."""
     if not isinstance(value, str) or not re.fullmatch(r"3(\.(0|[1-9][0-9]{0,3})){2}", value):
         raise settings.Wrong(
-            f'{settings.show(value)} is no version of etcd 3; write three numbers, as in "3.5.30"'
+            f'{settings.show(value)} is not an etcd 3 version; use three numbers, as in "3.5.30"'
         )
     return value
 
@@ -62,15 +62,15 @@ class Etcd(msgspec.Struct, frozen=True):
         """Yield the key and the error message of each setting that conflicts with the others."""
         for url in self.listen:
             if not (url.is_encrypted or self.allow_plaintext):
-                who = "every user of this host" if url.is_loopback else "anyone who reaches it"
-                remedy = "write https://, or allow_plaintext = true in [etcd]"
+                who = "every user of this host" if url.is_loopback else "anyone who can reach it"
+                remedy = "use https://, or set allow_plaintext = true in [etcd]"
                 risk = f"{who} can read and change all keys"
                 if self.plaintext_needs_login:
                     risk = "passwords, tokens and keys are not encrypted"
                 yield "listen", f"at {url}, {risk}; {remedy}"
         for key, other in (("cert_file", "key_file"), ("key_file", "cert_file")):
             if getattr(self, other) and not getattr(self, key):
-                yield key, f"is needed with {other}; without both, the node makes a certificate"
+                yield key, f"is required with {other}; omit both to use a generated certificate"
 
     def rows(self) -> Iterator[tuple[str, object]]:
         """Yield the settings that `raftd check-config` prints."""

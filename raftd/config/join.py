@@ -31,7 +31,7 @@ def parse(text: str) -> Join:
     """Read the value of the setting. Raises ValueError."""
     found = _FORM.fullmatch(text)
     if found is None or int(found[2]) >= 2**63:
-        raise ValueError(f"{text[:60]!r} is not what `raftctl members add` has printed")
+        raise ValueError(f"{text[:60]!r} is not a valid join value")
     return Join(bytes.fromhex(found[1]), int(found[2]))
 
 

@@ -18,7 +18,7 @@ from raftd.config import x509
 _DAY = 86_400
 _NOTICE = 30 * _DAY
 _NAMED = 3
-_RELOAD = "renew it, then `raftctl reload`"
+_RELOAD = "renew it, then run `raftctl reload`"
 
 
 class Lifetime(msgspec.Struct, frozen=True):
@@ -41,9 +41,9 @@ class Lifetime(msgspec.Struct, frozen=True):
     def warning(self, now: float) -> str | None:
         left = self.end - now
         if left < 0:
-            return f"{self.what} has expired: {self.remedy}; or set the host's clock"
+            return f"{self.what} has expired: {self.remedy}; or correct the host's clock"
         if not self.is_valid(now):
-            return f"{self.what} is not yet valid: set the host's clock, or wait"
+            return f"{self.what} is not yet valid: correct the host's clock, or wait"
         if left > min(_NOTICE, (self.end - self.start) / 4):
             return None
         when = f"{left / _DAY:.0f} days" if left >= 2 * _DAY else f"{math.ceil(left / 3600)} h"
@@ -86,7 +86,7 @@ def _of_authority(file: str, ca: x509.Certificate) -> Lifetime:
 
 @lru_cache(maxsize=8)
 def of_lists(file: str, pem: str) -> tuple[Lifetime, ...]:
-    remedy = "it stays in use; make a new one, then `raftctl reload`"
+    remedy = "it stays in use; create a new one, then run `raftctl reload`"
     return tuple(
         Lifetime(each.issuer, _list_in(file, each), each.start, each.end, remedy, False)
         for each in _lists(pem)
@@ -97,7 +97,7 @@ def of_client(name: str, certificates: Iterable[bytes]) -> Iterator[Lifetime]:
     """Yield the lifetimes of a client's certificates. Those with the same common name count as
     renewals of each other."""
     what = f'a certificate of the client "{name}"'
-    remedy = "give a new one to `raftctl clients add`, or remove the client"
+    remedy = "register a new one with `raftctl clients add`, or remove the client"
     for der in certificates:
         with suppress(ValueError):  # an administrator can put anything into the list
             each = x509.certificate(der)
@@ -110,7 +110,7 @@ def stray_lists(file: str, pem: str, authorities: str) -> tuple[str, ...]:
     known = {each.subject for each in _certificates(authorities)}
     return tuple(
         f"{_list_in(file, each)} belongs to no CA in ca_file: it stays in use; add its CA, or"
-        " remove the list, then `raftctl reload`"
+        " remove the list, then run `raftctl reload`"
         for each in _lists(pem)
         if each.issuer not in known
     )

@@ -7,7 +7,7 @@ import msgspec
 from raftd.config.settings import Check, Wrong, show
 from raftd.config.urls import Url, urls
 
-_EXAMPLE = 'write "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a list of these'
+_EXAMPLE = 'use "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a list of these'
 
 
 class Metrics(msgspec.Struct, frozen=True):
@@ -26,7 +26,7 @@ def _listen(value: object) -> tuple[Url, ...]:
     except Wrong as error:
         raise Wrong(f"{str(error).rpartition(';')[0]}; {_EXAMPLE}") from None
     if any(url.is_encrypted for url in found):
-        raise Wrong("this port has no TLS; write http://, or use `raftctl metrics --file`")
+        raise Wrong("this port does not support TLS; use http://, or `raftctl metrics --file`")
     return found
 
 

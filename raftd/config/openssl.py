@@ -54,5 +54,5 @@ def run(*words: str, directory: Path | None = None) -> str:
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CredentialsError(f"cannot run openssl: {error}") from error
     if done.returncode != 0:
-        raise CredentialsError(f"openssl cannot make a certificate:\n{done.stderr.strip()}")
+        raise CredentialsError(f"openssl cannot create a certificate:\n{done.stderr.strip()}")
     return done.stdout

@@ -45,10 +45,10 @@ def _read_authorities(file: Path, peers_ca: Path | None) -> str:
         revocation.read(text)
         is_shared = is_of_peers(x509.blocks(text, pem.CERTIFICATE), peers_ca)
     except (ValueError, CredentialsError) as error:
-        raise CredentialsError(f"{file}: has a damaged certificate or revocation list") from error
+        raise CredentialsError(f"{file}: has a corrupt certificate or revocation list") from error
     if is_shared:
         raise CredentialsError(
-            f"{file}: clients must not have the CA of the members ({peers_ca}), nor one in its"
+            f"{file}: clients must not use the members' CA ({peers_ca}) or a CA in its"
             " chain; use another CA, or remove ca_file from [etcd] and use `raftctl clients key`"
         )
     return text

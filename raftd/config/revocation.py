@@ -24,9 +24,7 @@ REVOKED = "certificate revoked"
 """OpenSSL's verification message for a revoked certificate."""
 _ENDLESS = 253_402_300_799
 """The last second of the year 9999."""
-_NO_LIST = (
-    "this is not a list of revoked certificates: `raftd certificates --revoke` makes one, crl.pem"
-)
+_NO_LIST = "this is not a revocation list: use the crl.pem from `raftd certificates --revoke`"
 
 
 def read(revoked: str) -> list[x509.RevocationList]:
@@ -54,11 +52,11 @@ def check(own: Credentials, revoked: str) -> None:
         raise CredentialsError(_NO_LIST)
     if only.end != _ENDLESS:
         raise CredentialsError(
-            "the list expires, and would have to be sent again and again: `raftd certificates"
-            " --revoke NAME` makes one without an end"
+            "the list has an expiry date, so it would have to be replaced regularly: use `raftd"
+            " certificates --revoke NAME` to create a permanent list"
         )
     if own.revoked is not None and _age(revoked) < _age(own.revoked):
-        raise CredentialsError("the nodes have a newer list: send the crl.pem that was made last")
+        raise CredentialsError("the nodes have a newer list: send the most recent crl.pem")
     client, server = (
         _refusing(protocol, own, revoked)
         for protocol in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)
@@ -69,14 +67,14 @@ def check(own: Credentials, revoked: str) -> None:
         if error.verify_message == REVOKED:
             raise CredentialsError(cuts_off(own.name)) from error
         raise CredentialsError(
-            f"nodes cannot use the list ({error.verify_message}): make it where the ca.key of this"
-            " cluster is"
+            f"nodes cannot use the list ({error.verify_message}): create it on the host that has"
+            " this cluster's ca.key"
         ) from error
 
 
 def cuts_off(name: str) -> str:
-    """The message for a list that revokes the certificate of a member."""
-    return f"the list would cut off {name}, a member: remove it first, or renew its certificate"
+    """Return the error message for a list that revokes the certificate of a member."""
+    return f"the list would lock out the member {name}: remove it first, or renew its certificate"
 
 
 def _refusing(protocol: int, own: Credentials, revoked: str) -> ssl.SSLContext:

@@ -35,16 +35,16 @@ def show(value: object) -> str:
     try:
         text = repr(value)
     except ValueError:  # an integer of thousands of digits
-        return "a number far too large"
+        return "an extremely large number"
     return text if len(text) <= 60 else f"{text[:56]} ..."
 
 
 def _integer(low: int, high: int) -> Callable[[object], int]:
     def check(value: object) -> int:
         if type(value) is not int:  # a bool is an int to isinstance
-            raise Wrong(f"{show(value)} is not an integer; write one from {low} to {high}")
+            raise Wrong(f"{show(value)} is not an integer; use a number from {low} to {high}")
         if not low <= value <= high:
-            raise Wrong(f"{show(value)} is out of range; write a number from {low} to {high}")
+            raise Wrong(f"{show(value)} is out of range; use a number from {low} to {high}")
         return value
 
     return check
@@ -63,9 +63,9 @@ def _quantity(
         except ValueError as error:
             raise Wrong(str(error)) from None
         if not low <= number <= high:
-            raise Wrong(f"{show(value)} is out of range; write {low} to {high} {unit}")
+            raise Wrong(f"{show(value)} is out of range; use {low} to {high} {unit}")
         if number != int(number):
-            raise Wrong(f"{show(value)} is {number:g} {unit}; write a whole number of them")
+            raise Wrong(f"{show(value)} is {number:g} {unit}; use a whole number")
         return int(number)
 
     return check
@@ -84,16 +84,16 @@ def _duration(low: int, high: int, unit: str = "ms") -> Callable[[object], int]:
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise Wrong(f"{show(value)} is not a string; write it in quotes")
+        raise Wrong(f"{show(value)} is not a string; put it in quotes")
     if not value.isprintable():
         first = character(next(char for char in value if not char.isprintable()))
-        raise Wrong(f"{show(value)} has characters that cannot be printed; leave them out: {first}")
+        raise Wrong(f"{show(value)} contains unprintable characters; remove them: {first}")
     return value
 
 
 def _truth(value: object) -> bool:
     if not isinstance(value, bool):
-        raise Wrong(f"{show(value)} is neither true nor false; write one of them, without quotes")
+        raise Wrong(f"{show(value)} is not a boolean; use true or false, without quotes")
     return value
 
 
@@ -107,7 +107,7 @@ def name(value: object) -> str:
 def _label(value: object) -> str:
     label = _text(value)
     if len(label) > 255:
-        raise Wrong(f"{len(label)} characters are too many; write at most 255")
+        raise Wrong(f"is too long ({len(label)} characters); use at most 255")
     return label
 
 
@@ -135,8 +135,8 @@ def socket_path(value: object) -> Path:
     size = len(os.fsencode(path))
     if size > MAX_SOCKET_PATH_BYTES:
         raise Wrong(
-            f"{show(str(path))} has {size} bytes, a socket's path at most {MAX_SOCKET_PATH_BYTES}; "
-            "choose a shorter one"
+            f"{show(str(path))} has {size} bytes, but the limit for a socket path is "
+            f"{MAX_SOCKET_PATH_BYTES}; choose a shorter one"
         )
     return path
 
@@ -146,7 +146,7 @@ def _group(value: object) -> str | None:
     try:
         return grp.getgrnam(group).gr_name if group else None
     except KeyError:
-        raise Wrong(f"no group {show(group)} on this host; create it or name another") from None
+        raise Wrong(f"the group {show(group)} does not exist; create it or use another") from None
 
 
 def _log(value: object) -> str:
@@ -167,16 +167,16 @@ def _url(value: object) -> str:
 def dialable_url(value: object) -> str:
     url = _url(value)
     if address.parse(url).is_wildcard:
-        raise Wrong(f"{url} means all addresses; write the one at which peers reach this node")
+        raise Wrong(f"{url} is a wildcard address; use the address at which peers reach this node")
     return url
 
 
 def _range(value: object) -> tuple[int, int]:
     if not isinstance(value, list) or len(value) != 2:
-        raise Wrong(f"{show(value)} is not a range; write two integers, as in [1000, 2000]")
+        raise Wrong(f"{show(value)} is not a range; use two integers, as in [1000, 2000]")
     low, high = (_duration(10, 600_000)(end) for end in value)
     if low >= high:
-        raise Wrong(f"[{low}, {high}] is not a range; write the smaller number first")
+        raise Wrong(f"[{low}, {high}] is not a range; put the smaller number first")
     return low, high
 
 

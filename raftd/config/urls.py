@@ -6,7 +6,7 @@ from raftd.config.settings import Wrong, show
 from raftd.wire import address
 from raftd.wire.address import Address, AddressError
 
-_EXAMPLE = 'write "https://HOST:PORT" or "http://HOST:PORT", or a list of these'
+_EXAMPLE = 'use "https://HOST:PORT" or "http://HOST:PORT", or a list of these'
 
 
 class Url(Address, frozen=True):

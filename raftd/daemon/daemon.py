@@ -79,7 +79,7 @@ def run(config: Config) -> int:
         finally:
             _close_disk(disk, clean=clean)
     except KeyboardInterrupt:
-        log.info("stopped while starting")
+        log.info("interrupted during startup")
     except Exception as error:
         cause = cause_of(error)
         status = explain(cause)
@@ -119,7 +119,7 @@ def _close_disk(disk: Disk, *, clean: bool) -> None:
     try:
         disk.close(clean=clean)
     except DiskFull as error:
-        log.warning("stopped, but could not save that it stopped cleanly: %s", error)
+        log.warning("stopped, but could not record the clean shutdown: %s", error)
 
 
 def _credentials(config: Config) -> Credentials | None:
@@ -232,7 +232,7 @@ async def _serve(
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.is_responsive)
         log.info(
-            "%s runs raftd %s on %s, data in %s",
+            "%s started: raftd %s, listening on %s, data in %s",
             config.name,
             raftd.__version__,
             config.listen or "no port",
@@ -244,7 +244,7 @@ async def _serve(
         patience = config.election_timeout_ms[1] / 1000
         manager.stopping(patience)
         node.recorder.stopping()
-        log.info("%s stops", config.name, extra=journal.fields("node-stopped"))
+        log.info("stopping %s", config.name, extra=journal.fields("node-stopped"))
         await api.leases.keep_before_stopping()
         await node.hand_over(timeout=patience)
         nursery.cancel_scope.cancel()
@@ -295,9 +295,9 @@ class _Reload:
             for reload_port in self.ports:
                 reload_port()
         except (ConfigError, logs.LogSpecError) as error:
-            raise Refused(f"kept the log levels: {error}") from error
+            raise Refused(f"cannot reload, keeping the old log levels: {error}") from error
         except CredentialsError as error:
-            raise Refused(f"kept the certificates: {error}") from error
+            raise Refused(f"cannot reload, keeping the old certificates: {error}") from error
         finally:
             self._manager.ready()
         log.info("log levels are now %s", levels)
@@ -330,8 +330,8 @@ def _demand_address(config: Config, node: Node) -> None:
         return
     own = members.addresses.get(config.name, "")
     problem = (
-        f"{config.source}: members: {config.name} needs an address, for the other members;"
-        f' write {config.name} = "{own}"'
+        f"{config.source}: members: {config.name} needs an address, because the cluster has other"
+        f' members; set {config.name} = "{own}"'
     )
     raise ConfigError([problem])
 
@@ -341,7 +341,7 @@ def _warn_of_other_members(config: Config, node: Node) -> None:
     members = configuration.voters
     if index == 0 and members and set(members) != set(config.members):
         log.warning(
-            "%s: [members] has %s, but the cluster has %s; this setting is ignored",
+            "%s: [members] lists %s, but the cluster consists of %s; ignoring the setting",
             config.source,
             ", ".join(sorted(config.members)),
             ", ".join(members),

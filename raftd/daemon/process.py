@@ -72,7 +72,8 @@ def within_files(config: Config) -> Config:
     if connections == wanted:
         return config
     log.warning(
-        "only %d clients can connect, not %d; that takes a limit of %d open files (ulimit -Hn)",
+        "limiting client connections to %d instead of %d; raise the open file limit to %d"
+        " (ulimit -Hn)",
         connections,
         wanted,
         wanted + RESERVED_FILES + open_files.RESERVE,

@@ -44,12 +44,12 @@ def parse(spec: str) -> dict[str, int]:
         module, separator, level = (text.strip() for text in part.rpartition("="))
         if not separator and default is not None:
             raise LogSpecError(
-                f"{spec!r} has two general levels; write one, and module=level for the others"
+                f"{spec!r} has two default levels; keep one, and use module=level for the others"
             )
         if not separator:
             default = _level(level)
         elif _module(module) in levels:
-            raise LogSpecError(f"{spec!r} names {module} twice; write it once")
+            raise LogSpecError(f"{spec!r} lists {module} twice; remove one")
         else:
             levels[_module(module)] = _level(level)
     general = logging.INFO if default is None else default
@@ -88,9 +88,7 @@ def _level(word: str) -> int:
     try:
         return LEVELS[word.lower()]
     except KeyError:
-        raise LogSpecError(
-            f"{word!r} is not a log level; write one of {', '.join(LEVELS)}"
-        ) from None
+        raise LogSpecError(f"{word!r} is not a log level; use one of {', '.join(LEVELS)}") from None
 
 
 def _module(word: str) -> str:
@@ -101,7 +99,7 @@ def _module(word: str) -> str:
     raise LogSpecError(
         f"{word!r} is not a module; did you mean {near[0]}?"
         if near
-        else f"{word!r} is not a module; write one of {', '.join(MODULES)}"
+        else f"{word!r} is not a module; use one of {', '.join(MODULES)}"
     )
 
 

@@ -20,43 +20,47 @@ from raftd.setup.failures import exit_statuses
 from raftd.wire import address
 
 
-@click.command(short_help="Make certificates for encrypted connections between nodes.")
+@click.command(short_help="Create or revoke the TLS certificates of nodes.")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option(
     "--directory",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Where to write them. Default: tls/ beside the configurations.",
+    help="The directory of the CA and the certificates. Default: tls/ in the configuration "
+    "directory.",
 )
 @click.option(
     "--days",
     type=click.IntRange(1, AUTHORITY_DAYS),
     default=NODE_DAYS,
     show_default=True,
-    help="How long the certificates of the nodes are valid.",
+    help="The validity period of the node certificates, in days.",
 )
-@click.option("--renew", is_flag=True, help="Replace existing certificates, but not the authority.")
+@click.option("--renew", is_flag=True, help="Replace existing node certificates. The CA is kept.")
 @click.option(
     "--revoke",
     is_flag=True,
-    help="Make no certificate, but revoke those of NAME, whose host was removed, lost or sold. "
-    "With the list that this makes, crl.pem, the nodes reject them.",
+    help="Revoke the certificates of NAME, for example because its host was removed, lost or sold. "
+    "This writes the revocation list crl.pem, which you then send to the nodes.",
 )
 def certificates(
     names: tuple[str, ...], directory: Path | None, days: int, renew: bool, revoke: bool
 ) -> None:
-    """Make certificates for encrypted connections between the nodes NAME...
+    """Create or revoke the TLS certificates of the nodes NAME...
 
-    Run this on one host only, and copy the files from there, as it tells you. One certificate
-    authority, ca.pem and ca.key, must sign all certificates of a cluster. The first call makes it.
-    Anyone with ca.key can add members to the cluster, and no node needs it: keep it safe.
+    Use this command for a cluster that was set up with `raftd init --tls`. Run it on one host only.
+    It prints the commands that copy the files to the other hosts.
+
+    One certificate authority (CA) must sign all certificates of a cluster. The first run creates
+    the CA, in ca.pem and ca.key. Keep ca.key safe: anyone who has it can add members to the
+    cluster, and the nodes do not need it.
     """
     if authority.NAME in names:
-        raise click.UsageError(f"no node can be called {authority.NAME}: that is the authority")
+        raise click.UsageError(f"the name {authority.NAME} is reserved for the CA; choose another")
     for name in names:
         _demand_name(name)
     if renew and revoke:
-        raise click.UsageError("give --revoke first, then --renew in a second call")
+        raise click.UsageError("--revoke and --renew cannot be combined; revoke first, then renew")
     place = (directory or places.configuration_directory() / "tls").absolute()
     with exit_statuses():
         if revoke:
@@ -69,7 +73,7 @@ def certificates(
         _authority(place, make=True)
         for name in names:
             if (place / f"{name}.pem").exists() and not renew:
-                click.echo(f"{place / name}.pem  exists; --renew replaces it")
+                click.echo(f"{place / name}.pem  exists; use --renew to replace it")
             else:
                 authority.issue(place, name, days)
                 _say_made(place, name, days)
@@ -139,10 +143,10 @@ def _revoke(place: Path, names: tuple[str, ...]) -> None:
         authority.revoke(place, names)
     except authority.NotIssued as error:
         say.fail(str(error), ExitStatus.USAGE)
-    click.echo(f"{place}/crl.pem  made: it revokes the certificates of {', '.join(names)}")
+    click.echo(f"{place}/crl.pem  created: it revokes the certificates of {', '.join(names)}")
     click.echo("\nSend it to all nodes, from any host of the cluster:")
     click.echo(f"\n  raftctl members revoke {place}/crl.pem")
 
 
 def _say_made(place: Path, name: str, days: int) -> None:
-    click.echo(f"{place / name}.pem  made, valid for {days} days")
+    click.echo(f"{place / name}.pem  created, valid for {days} days")

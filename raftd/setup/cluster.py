@@ -41,11 +41,11 @@ def _milliseconds(text: str) -> int:
         return round(quantities.duration_s(text, "ms") * 1000)
 
 
-@click.command(short_help="Run a whole cluster on this host.")
+@click.command(short_help="Run a test cluster on this host.")
 @click.option(
     "--nodes",
     type=click.IntRange(1, MAX_NODES),
-    help=f"How many nodes. Default: as many as there are in DIR, else {DEFAULT_NODES}.",
+    help=f"The number of nodes. Default: the number in DIR, or {DEFAULT_NODES} for a new cluster.",
 )
 @click.option(
     "--data-dir",
@@ -53,14 +53,14 @@ def _milliseconds(text: str) -> int:
     metavar="DIR",
     required=True,
     type=click.Path(path_type=Path, file_okay=False),
-    help="Node N has its data in DIR/nodeN and its socket at DIR/nodeN/raftd.sock.",
+    help="The cluster's directory. Node N keeps its data and its socket, raftd.sock, in DIR/nodeN.",
 )
 @click.option(
     "--base-port",
     type=click.IntRange(1, 65535),
     metavar="PORT",
-    help="Node N listens on 127.0.0.1, port PORT + N - 1, with TLS. Default: as at the first start,"
-    " else Unix sockets.",
+    help="Connect the nodes over TLS. Node N listens on 127.0.0.1, port PORT + N - 1. Default: the"
+    " addresses of the first start, or Unix sockets for a new cluster.",
 )
 @click.option(
     "--etcd-port",
@@ -72,15 +72,15 @@ def _milliseconds(text: str) -> int:
 @click.option(
     "--allow-plaintext",
     is_flag=True,
-    help="Go on with a cluster in DIR that has tcp:// addresses. Needed once.",
+    help="Allow an existing cluster in DIR to use unencrypted tcp:// addresses. Needed only once.",
 )
 @click.option(
     "--election-timeout-ms",
     type=_milliseconds,
     nargs=2,
     metavar="MIN MAX",
-    help="A follower starts an election when it has heard no leader for a random time from MIN to "
-    "MAX.",
+    help="The election timeout. A follower starts an election if it has not heard from the leader "
+    "for a random time between MIN and MAX.",
 )
 @click.option(
     "--heartbeat-interval-ms",
@@ -99,9 +99,10 @@ def cluster(
     heartbeat_interval_ms: int | None,
     log: str | None,
 ) -> None:
-    """Run a whole cluster on this host, in the foreground, until Ctrl-C or SIGTERM.
+    """Run a complete cluster on this host, for testing and development.
 
-    A node that ends is not restarted. The next `raftd cluster` continues with the same data.
+    The nodes run in the foreground until Ctrl-C or SIGTERM. A node that exits is not restarted.
+    Run the same command again to restart the cluster with its data.
     """
     directory = _usable(directory)
     _make(directory)
@@ -128,7 +129,7 @@ def _usable(directory: Path) -> Path:
         settings.socket_path(str(directory / f"node{MAX_NODES}" / SOCKET))
     except settings.Wrong as wrong:
         raise click.BadParameter(
-            f"it is too long for the sockets in it: {wrong}", param_hint="--data-dir"
+            f"the path is too long for the nodes' sockets: {wrong}", param_hint="--data-dir"
         ) from None
     return directory
 
@@ -146,7 +147,7 @@ def _make(directory: Path) -> None:
         raise click.UsageError(f"{directory} belongs to another user; choose another --data-dir")
     if mode & 0o022:
         raise click.UsageError(
-            f"other users may write to {directory}; run: chmod go-w {directory}, or choose another"
+            f"other users can write to {directory}; run: chmod go-w {directory}, or choose another"
             " --data-dir"
         )
 
@@ -160,13 +161,13 @@ def _members(
     there, first, was_allowed = _first_start(directory / "node1" / CONFIGURATION)
     if (nodes or there) != there:
         raise click.UsageError(
-            f"{directory} has the data of a cluster with {there} nodes; leave --nodes out, or "
+            f"{directory} contains a cluster with {there} nodes; omit --nodes, or "
             "choose another --data-dir"
         )
     if base_port not in {None, first.port}:
         raise click.UsageError(
-            f"{directory} has the data of a cluster whose node1 listens on {first}; leave "
-            "--base-port out, or choose another --data-dir"
+            f"{directory} contains a cluster whose node1 listens on {first}; omit "
+            "--base-port, or choose another --data-dir"
         )
     if first.is_plaintext and not (allow_plaintext or was_allowed):
         raise click.UsageError(
@@ -216,7 +217,7 @@ def _names_in(directory: Path) -> set[str]:
         return set()
     except OSError as error:
         raise click.UsageError(
-            f"cannot read {directory}: {error.strerror}; run this as the user who made it, or "
+            f"cannot read {directory}: {error.strerror}; run this as the user who created it, or "
             "choose another --data-dir"
         ) from error
 

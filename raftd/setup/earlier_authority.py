@@ -29,8 +29,8 @@ def adopt(place: Path) -> None:
     new.write_text("".join(lines.values()))
     new.replace(place / "ca.issued")
     say.warning(
-        f"{place}/ca.issued was made from the certificates beside it; --revoke does not know those"
-        " that were replaced or deleted before now"
+        f"created {place}/ca.issued from the certificates in that directory; --revoke cannot revoke"
+        " certificates that were replaced or deleted earlier"
     )
 
 

@@ -24,9 +24,14 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
     node = LocalNode(name, url)
     document, keyring = node.read()
     if document is None:
-        node.demand_address("run this on the host that is named first, `raftd join` on the others")
+        node.demand_address(
+            "run this on the first host in the list, and `raftd join` on the others"
+        )
         if "members" in node.old and not node.old.get("own_keys") and not force:
-            say.fail(f"{node.file} is for another cluster; --force replaces it", ExitStatus.USAGE)
+            say.fail(
+                f"{node.file} belongs to another cluster; use --force to replace it",
+                ExitStatus.USAGE,
+            )
         with node.keys() as store:
             now_ms = time.time_ns() // 1_000_000
             _, keyring, invited = tokens.found(name, store.new_key(name), members, now_ms)
@@ -57,7 +62,7 @@ def _new_tokens(node: LocalNode, names: list[str]) -> dict[str, str]:
             if isinstance(error, CallError) and error.name.endswith(".NoSuchMember"):
                 click.echo(f"{name} was removed")
                 continue
-            say.fail(f"{node.name} cannot make a token for {name}: {error}", ExitStatus.TRY_AGAIN)
+            say.fail(f"{node.name} cannot create a token for {name}: {error}", ExitStatus.TRY_AGAIN)
         if answer["joined"]:
             click.echo(f"{name} has joined")
         else:

@@ -15,9 +15,9 @@ from raftd.wire import address
 
 def ask() -> Iterator[str]:
     """Ask on the terminal. Yields NAME=ADDRESS for each node."""
-    click.echo("A cluster of 3 nodes survives the failure of one, a cluster of 5 that of two.")
+    click.echo("A cluster of 3 nodes tolerates one failure, and a cluster of 5 tolerates two.")
     count = click.prompt("How many nodes", default=3, type=click.IntRange(1, 9), err=True)
-    click.echo("Give the IP address or host name at which the other nodes reach each node.")
+    click.echo("For each node, enter the IP address or host name at which the others reach it.")
     for number in range(1, count + 1):
         name = click.prompt(f"Name of node {number}", default=f"node{number}", err=True)
         place = click.prompt(f"Address of {name}", err=True)
@@ -32,7 +32,7 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
         name, separator, place = word.partition("=")
         if not separator or not place:
             raise click.UsageError(
-                f"{word!r} is not a node; write NAME=ADDRESS, as in node1=192.0.2.1"
+                f"{word!r} is not a valid node; use NAME=ADDRESS, as in node1=192.0.2.1"
             )
         try:
             settings.name(name)
@@ -46,7 +46,7 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
             raise click.UsageError(f"{word!r}: {wrong}") from None
         if name in found or url in found.values():
             twice = name if name in found else url
-            raise click.UsageError(f"{twice} is given twice; give each node its own")
+            raise click.UsageError(f"{twice} is given twice; names and addresses must be unique")
         found[name] = url
     return found
 

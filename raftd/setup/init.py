@@ -19,44 +19,46 @@ from raftd.wire import address
 _EXAMPLES = """\b
 Examples:
   raftd init --tokens node1=host1 node2=host2 node3=host3
-      on host1; then `raftd join` on the others
+      Run this on host1, and then `raftd join` on the other hosts.
   raftd init
-      asks for everything
+      Prompt for the nodes.
   raftd init --tls node1=192.0.2.1 node2=192.0.2.2 node3=192.0.2.3
-      with your own CA; type the same on each of them
+      Use your own CA. Run the same command on each host.
 """
 
 
-@click.command(short_help="Write the configurations of a new cluster.", epilog=_EXAMPLES)
+@click.command(short_help="Set up a new cluster.", epilog=_EXAMPLES)
 @click.argument("nodes", nargs=-1, metavar="[NAME=ADDRESS]...")
 @click.option(
     "--tokens",
     is_flag=True,
-    help="Start the first node here, and print a token for `raftd join` on each other host. The "
-    "connections are encrypted, with keys that need no care.",
+    help="Start the first node on this host, and print a `raftd join` token for each other host. "
+    "The nodes use TLS with automatic certificate rotation.",
 )
 @click.option(
     "--tls",
     is_flag=True,
-    help="Encrypt the connections between nodes, with the certificates of `raftd certificates`.",
+    help="Encrypt the connections between nodes with certificates from `raftd certificates`.",
 )
 @click.option(
     "--trust-network",
     is_flag=True,
-    help="Do not encrypt them: anyone who can reach port 7001 can read and change all data.",
+    help="Do not encrypt the connections between nodes. Anyone who can reach port 7001 can then "
+    "read and change all data.",
 )
 @click.option(
     "--cluster",
     metavar="LABEL",
     default="",
-    help="A label that tells this cluster from another one with the same names and addresses.",
+    help="A label that distinguishes this cluster from another with the same names and addresses.",
 )
 @click.option(
     "--directory",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Write the files of all hosts to DIR, to be copied. Default: only the files of this host, "
-    f"to {places.SYSTEM_CONFIGURATION} (without root, to the user's own directory).",
+    help="Write the files of all hosts to DIR, for you to copy. Default: write only this host's "
+    f"files, to {places.SYSTEM_CONFIGURATION} or, for users other than root, to the user's "
+    "configuration directory.",
 )
 @click.option(
     "--force", is_flag=True, help="Replace existing files; the old ones are kept as .old."
@@ -72,25 +74,25 @@ def init(
     force: bool,
     output: str,
 ) -> None:
-    """Write the configurations of a new cluster.
+    """Set up a new cluster by writing the configuration of its nodes.
 
-    NAME is the name of a node, ADDRESS the host name or IP address at which the others reach it. A
-    port may follow (node1=192.0.2.1:7100). The default is 7001, then 7002 and so on for further
-    nodes of the same host.
+    NAME is the name of a node. ADDRESS is the host name or IP address at which the other nodes
+    reach it, with an optional port (node1=192.0.2.1:7100). The default port is 7001. Further nodes
+    on the same host get 7002, 7003 and so on.
 
-    Without arguments the command asks for the nodes. Three nodes survive the failure of one, five
-    that of two.
+    Without arguments, the command prompts for the nodes. A cluster of three nodes tolerates one
+    failure, and a cluster of five tolerates two.
     """
     if tls and trust_network:
         raise click.UsageError("choose one of --tls (encrypt) and --trust-network (do not encrypt)")
     if not nodes and not sys.stdin.isatty():
-        raise click.UsageError("name the nodes, as in node1=192.0.2.1 node2=192.0.2.2 ...")
+        raise click.UsageError("list the nodes, as in node1=192.0.2.1 node2=192.0.2.2 ...")
     if tokens and (trust_network or cluster or directory):
         raise click.UsageError(
-            "with --tokens, leave --trust-network, --cluster and --directory out"
+            "--tokens cannot be combined with --trust-network, --cluster or --directory"
         )
     if output == "json" and not (tokens and nodes):
-        raise click.UsageError("-o json needs --tokens and the nodes")
+        raise click.UsageError("-o json requires --tokens and a list of nodes")
     given = nodes or tuple(hosts.ask())
     if tokens:
         from raftd.setup import first_host  # noqa: PLC0415 - the daemon does not need it
@@ -110,7 +112,7 @@ def _write_files(
 ) -> None:
     members = hosts.members(given, encrypted=tls)
     if trust_network and address.all_encrypted(members.values()):
-        raise click.UsageError("all these addresses are encrypted; leave --trust-network out")
+        raise click.UsageError("all these addresses are encrypted; omit --trust-network")
     if not trust_network and not address.all_encrypted(members.values()):
         tls = hosts.ask_for_tls()
         trust_network = not tls
@@ -162,7 +164,7 @@ def _say_what_next(
     survive = "no failure" if spare == 0 else f"the failure of {spare}"
     click.echo(f"\n{count} node{'s' * (count > 1)}: the cluster survives {survive}. Next:\n")
     if any(address.parse(url).is_encrypted for url in members.values()):
-        click.echo("  on one host only; it also prints how to copy the files to the others:")
+        click.echo("  on one host only (it prints how to copy the files to the others):")
         place = f"--directory {directory / 'tls'} " if directory else ""
         click.echo(f"  raftd certificates {place}{' '.join(members)}\n")
     if directory is not None:

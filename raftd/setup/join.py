@@ -15,34 +15,35 @@ from raftd.wire.codec import DecodeError
 _EXAMPLES = """\b
 Examples:
   raftd join
-      asks for the token
+      Prompt for the token.
   raftd join < token
-      reads it from a file
+      Read the token from a file.
 """
 
 
 @click.command(
-    short_help="Join a cluster with a token.",
+    short_help="Join this host to a cluster with a token.",
     epilog=_EXAMPLES,
     context_settings={"allow_extra_args": True},
 )
 @OUTPUT
 @click.pass_context
 def join(context: click.Context, output: str) -> None:
-    """Make this host a member of a cluster, with a token from `raftd init --tokens` or `raftctl
-    members add`.
+    """Join this host to a cluster with a token.
 
-    The command asks for the token, or reads it from standard input. It makes a key, which stays on
-    this host, writes the configuration, and enables and starts the node. If it fails or is
-    interrupted, run it again with the same token.
+    `raftd init --tokens` and `raftctl members add` print the token. This command prompts for it,
+    or reads it from standard input. It then generates a private key, which never leaves this host,
+    writes the configuration, and enables and starts the node.
+
+    If the command fails or is interrupted, run it again with the same token.
     """
     if context.args:
         raise click.UsageError(
-            "other users can see arguments, so paste the token when `raftd join` asks for it;"
-            " `raftctl members token NAME` replaces one that was seen"
+            "other users can see command line arguments, so paste the token at the prompt of `raftd"
+            " join`; to replace an exposed token, run `raftctl members token NAME`"
         )
     if sys.stdin is not None and sys.stdin.isatty():
-        text = click.prompt("Token (it is not shown)", hide_input=True, err=True)
+        text = click.prompt("Token (input is hidden)", hide_input=True, err=True)
     else:
         data = sys.stdin.buffer.read(2 * joining.MAX_TOKEN) if sys.stdin else b""
         text = data.decode("utf-8-sig", errors="replace")

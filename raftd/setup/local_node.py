@@ -108,8 +108,8 @@ class LocalNode:
     def refuse_old_data(self) -> NoReturn:
         directory = shlex.quote(str(self.config.data_dir))
         say.fail(
-            f"an earlier {self.name} has data in {directory}; if nobody needs it, run `systemctl"
-            f" stop {self._unit}; rm -r {directory}`, and then this command again",
+            f"{directory} contains the data of an earlier {self.name}; if you do not need it, run"
+            f" `systemctl stop {self._unit}; rm -r {directory}`, and then run this command again",
             ExitStatus.USAGE,
         )
 
@@ -179,7 +179,7 @@ def _read(file: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(file.read_text(encoding="utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        say.fail(f"{file}: is not TOML: {error}; fix it or delete it", ExitStatus.CONFIGURATION)
+        say.fail(f"{file}: is not valid TOML: {error}; fix or delete it", ExitStatus.CONFIGURATION)
 
 
 def _toml(settings: Mapping[str, Any]) -> str:

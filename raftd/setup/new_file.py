@@ -116,7 +116,7 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
     if old == text:
         return "is up to date"
     if old is not None and not force:
-        raise Kept(f"{file} exists with other content; --force replaces it")
+        raise Kept(f"{file} exists with different content; use --force to replace it")
     if check_data and not force:
         _demand_no_data(file)
     try:
@@ -162,5 +162,5 @@ def _demand_no_data(file: Path) -> None:
     if data := _data(file):
         raise Kept(
             f"{file.stem} has data in {data}; change its members with `raftctl members`, or delete "
-            f"the data if nobody needs it: systemctl stop raftd@{file.stem}; rm -r {data}"
+            f"the data if you do not need it: systemctl stop raftd@{file.stem}; rm -r {data}"
         )

@@ -83,8 +83,8 @@ def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool
             data = trio.run(guests.ask, contact.address, contact.fingerprints, request)
         except WrongCertificate:
             reasons.append(
-                f"{contact.address} has another key than the token says; if the token is old, run"
-                f" `raftctl members token {node.name}` on a member"
+                f"{contact.address} has a key that does not match the token; if the token is old,"
+                f" run `raftctl members token {node.name}` on a member"
             )
             continue
         except Unreachable as error:
@@ -101,7 +101,7 @@ def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool
                 refusals[kind] = _printable(reason)
                 reasons.append(f"{contact.address}: {refusals[kind]}")
             case _:
-                reasons.append(f"{contact.address}: its answer cannot be read; upgrade this host")
+                reasons.append(f"{contact.address}: cannot decode the response; upgrade this host")
     return _give_up(node.name, refusals, reasons)
 
 
@@ -109,7 +109,7 @@ def _give_up(name: str, refusals: dict[str, str], reasons: list[str]) -> NoRetur
     if refusals.keys() == {"unknown"}:
         say.fail(refusals["unknown"], ExitStatus.CONFIGURATION)
     advice = (
-        f"no member can admit {name} now; check `raftctl status` on one, and the reasons below,"
+        f"no member can admit {name} now; check the reasons below and `raftctl status` on a member,"
         " then run `raftd join` again with the same token"
     )
     say.fail("\n  ".join([advice, *reasons]), ExitStatus.TRY_AGAIN)
@@ -132,15 +132,16 @@ def _wait(node: LocalNode, roster: Roster) -> None:
     if _role(node, {"learner", "follower", "leader"}, LEADER_TIMEOUT) is None:
         own = address.parse(node.config.advertise)
         say.fail(
-            f"{name} is admitted and runs, but no leader reaches it; let the other hosts connect to"
-            f" TCP port {own.port} of {own.host}, and see `raftctl status` on one of them",
+            f"{name} was admitted and is running, but no leader has reached it; allow the other"
+            f" hosts to connect to TCP port {own.port} of {own.host}, and run `raftctl status` on"
+            " one of them",
             ExitStatus.TRY_AGAIN,
         )
     missing = [each for each in members.promotions if not members.has_joined(each)]
     if name not in (*members.promotions, *members.voters):
         click.echo(f"{name} has joined as a learner.")
     elif missing and len(members.voters) == 1 == len(members.promotions) - len(missing):
-        click.echo(f"{name} has joined. It votes when {' or '.join(missing)} has joined, too.")
+        click.echo(f"{name} has joined. It becomes a voter when {' or '.join(missing)} has joined.")
     elif _role(node, {"follower", "leader"}, PROMOTION_TIMEOUT):
         click.echo(f"{name} has joined as a voter.")
     else:

@@ -17,7 +17,8 @@ OUTPUT = click.option(
     "--output",
     type=click.Choice(["table", "json"], case_sensitive=False),
     default="table",
-    help="Text for people (default), or one JSON object; the text then goes to standard error.",
+    help="The output format: text (default), or one JSON object. With json, the text goes to "
+    "standard error.",
 )
 
 
@@ -35,6 +36,6 @@ def say_tokens(tokens: Mapping[str, str]) -> None:
         click.echo(f"\nOn {host}, run `raftd join` and paste this token for {name}:\n\n{token}")
     if tokens:
         click.echo(
-            "\nA token works once, for an hour. Keep it secret: it makes its holder a member."
-            "\n`raftctl members token NAME` prints a new one."
+            "\nEach token can be used once and expires in one hour. Keep it secret: anyone who"
+            "\nhas it can join the cluster. `raftctl members token NAME` prints a new token."
         )

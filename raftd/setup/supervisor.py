@@ -107,14 +107,14 @@ class _Supervisor:
                         watchers.start_soon(self._watch, process)
                 nursery.cancel_scope.cancel()
         if not self._stop.is_set():
-            self._say("all nodes have ended")
+            self._say("all nodes have exited")
             return 1
         return int(any(process.failed for process in self._processes))
 
     async def _obey(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
             if self._stop.is_set():
-                self._kill_the_rest("killed at once")
+                self._kill_the_rest("is being killed")
                 continue
             self._say(f"{signal.Signals(number).name}: stopping all nodes; repeat it to kill them")
             self._stop.set()
@@ -182,7 +182,7 @@ def _ending(status: int) -> str:
         return "stopped"
     if status < 0:
         return f"was killed by {signal.Signals(-status).name}"
-    return f"ended with status {status} ({MEANINGS.get(status, 'unexpected failure')})"
+    return f"exited with status {status} ({MEANINGS.get(status, 'unexpected failure')})"
 
 
 def _import_path() -> str:

@@ -142,14 +142,16 @@ def test_every_setting_has_a_field_and_every_field_a_check() -> None:
 
 
 def test_an_empty_file_is_refused_because_it_has_no_members(file: Path) -> None:
-    assert problem(file, "").startswith("members: no members are given; write [members]")
-    assert problem(file, "[members]\n").startswith("members: no members are given")
-    assert problem(file, "members = 3\n").startswith("members: no members are given")
+    assert problem(file, "").startswith("members: no members are listed; write [members]")
+    assert problem(file, "[members]\n").startswith("members: no members are listed")
+    assert problem(file, "members = 3\n").startswith("members: no members are listed")
 
 
 def test_the_nodes_name_comes_from_the_file_name(tmp_path: Path) -> None:
     assert loaded(tmp_path / "node3.toml", THREE).name == "node3"
-    assert problem(tmp_path / "raftd.toml", THREE).startswith("name: raftd is not one of [members]")
+    assert problem(tmp_path / "raftd.toml", THREE).startswith(
+        "name: raftd is not listed in [members]"
+    )
 
 
 def test_a_duplicate_setting_is_named(file: Path) -> None:
@@ -158,7 +160,9 @@ def test_a_duplicate_setting_is_named(file: Path) -> None:
         "members.node2: given twice, in lines 4 and 6; keep one"
     )
     assert problem(file, f'log = "info"\nlog = "info"\n{ONE}').startswith("log: given twice")
-    assert problem(file, ONE + "[members]\n").startswith("is not TOML: Cannot declare ('members',)")
+    assert problem(file, ONE + "[members]\n").startswith(
+        "is not valid TOML: Cannot declare ('members',)"
+    )
 
 
 def test_all_problems_are_reported_at_once(file: Path) -> None:
@@ -174,11 +178,14 @@ def test_all_problems_are_reported_at_once(file: Path) -> None:
         (b"name = \xff\n", "is not UTF-8 at byte 7; save it as UTF-8"),
         (
             b"name =\n",
-            "is not TOML: Invalid value (at line 1, column 7): line 1 is `name =`; fix it there",
+            (
+                "is not valid TOML: Invalid value (at line 1, column 7): line 1 is `name =`; "
+                "fix the syntax"
+            ),
         ),
-        (b"name = 1" + b"0" * 5000, "is not TOML: Exceeds the limit"),
+        (b"name = 1" + b"0" * 5000, "is not valid TOML: Exceeds the limit"),
         (b"a = " + b"[" * 20_000, "is nested too deeply; two levels are enough"),
-        (b"#" * (64 * 1024 + 1), "has over 65536 bytes; is it a configuration?"),
+        (b"#" * (64 * 1024 + 1), "is larger than 65536 bytes; is this a configuration file?"),
     ],
 )
 def test_invalid_toml_is_refused(file: Path, content: bytes, expected: str) -> None:
@@ -209,7 +216,7 @@ def test_a_path_that_is_not_a_readable_file_is_refused(tmp_path: Path) -> None:
         (f"heartbeat_interval_ms = 334\n{ONE}", "heartbeat_interval_ms: 334 is over a third of"),
         (
             f'listen = "tls+tcp://127.0.0.1:1"\n{ONE}',
-            "listen: no other host can reach tls+tcp://127.0.0.1:1; write tls+tcp://192.0.2.1:7001",
+            "listen: no other host can reach tls+tcp://127.0.0.1:1; use tls+tcp://192.0.2.1:7001",
         ),
         (
             "[members]\n" + "".join(f'node{n} = "tls+tcp://127.0.0.1:{n}"\n' for n in range(1, 10)),
@@ -232,8 +239,8 @@ def test_plaintext_is_refused_unless_it_is_allowed(file: Path, host: str) -> Non
     url = f"tcp://{host}:7001"
     text = THREE.replace("tls+tcp://192.0.2.1:7001", url)
     assert problem(file, text) == (
-        f"listen: anyone who reaches {url} can read and change all data; write tls+tcp:// "
-        "addresses, or allow_plaintext = true"
+        f"listen: anyone who can reach {url} can read and change all data; use tls+tcp:// "
+        "addresses, or set allow_plaintext = true"
     )
     assert loaded(file, f"allow_plaintext = true\n{text}").listen == url
 
@@ -244,8 +251,8 @@ def test_a_node_that_is_alone_does_not_listen_without_tls(file: Path) -> None:
     assert (found.listen, found.members["node1"]) == ("", "tcp://127.0.0.1:7001")
     (warning,) = found.warnings
     assert warning == (
-        f"{file}: listen: tcp://127.0.0.1:7001 stays closed, because it is not encrypted; "
-        "before `raftctl members add`, write tls+tcp://, or allow_plaintext = true"
+        f"{file}: listen: not listening on tcp://127.0.0.1:7001, because it is not encrypted; "
+        "before `raftctl members add`, use tls+tcp://, or set allow_plaintext = true"
     )
     found = loaded(file, f"allow_plaintext = true\n{text}")
     assert (found.listen, found.warnings) == ("tcp://127.0.0.1:7001", ())
@@ -265,9 +272,7 @@ def test_unix_sockets_mixed_with_other_addresses_are_refused(file: Path) -> None
     found = loaded(file, members)
     assert (found.listen, found.tls, found.warnings) == ("ipc:///srv/1", None, ())
     for text in (f'listen = "{TLS}"\n{members}', members.replace("ipc:///srv/3", TLS)):
-        assert problem(file, text).startswith(
-            "members: some addresses are ipc://, which work on one"
-        )
+        assert problem(file, text).startswith("members: ipc:// addresses, which work on one")
 
 
 def test_an_encrypted_address_implies_the_default_certificate_files(file: Path) -> None:
@@ -290,8 +295,13 @@ def test_wrong_tls_settings_are_refused(file: Path) -> None:
     assert problem(file, f'{ONE}[tls]\nca_file = "ca.pem"\n').startswith(
         "tls.ca_file: 'ca.pem' is not an absolute path"
     )
-    assert problem(file, f'{ONE}[tls]\ncafile = "/x"\n').startswith("tls.cafile: unknown; did you")
-    assert problem(file, f'key_file = "/x"\n{ONE}') == "key_file: is one of [tls]; move it there"
+    assert problem(file, f'{ONE}[tls]\ncafile = "/x"\n').startswith(
+        "tls.cafile: unknown setting; did you"
+    )
+    assert (
+        problem(file, f'key_file = "/x"\n{ONE}')
+        == "key_file: belongs in the table [tls]; move it there"
+    )
 
 
 def test_the_cluster_id_comes_from_label_and_members(file: Path) -> None:

@@ -80,7 +80,7 @@ def test_a_certificate_that_expires_soon_gives_a_warning(place: Path, monkeypatc
     end = time.time() + 3650 * 86_400
     monkeypatch.setattr(time, "time", lambda: end - 12.2 * 86_400)
     assert own.warning == (
-        f"{place}/node1.pem: certificate expires in 12 days: renew it, then `raftctl reload`"
+        f"{place}/node1.pem: certificate expires in 12 days: renew it, then run `raftctl reload`"
     )
     monkeypatch.setattr(time, "time", lambda: end + 1)
     assert "certificate has expired" in (own.warning or "")
@@ -105,7 +105,7 @@ def test_a_certificate_for_servers_only_is_refused(place: Path) -> None:
 
 def test_the_key_of_another_certificate_is_refused(place: Path) -> None:
     mixed = TlsFiles(place / "ca.pem", place / "node1.pem", place / "node2.key")
-    assert refusal(mixed).startswith(f"{place}/node2.key: is not the key of {place}/node1.pem")
+    assert refusal(mixed).startswith(f"{place}/node2.key: does not match {place}/node1.pem")
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o444])
@@ -116,7 +116,7 @@ def test_a_key_that_other_users_can_read_is_refused(place: Path, mode: int) -> N
     key.chmod(mode)
     user = "raftd" if os.geteuid() == 0 else pwd.getpwuid(os.geteuid()).pw_name
     assert refusal(files(place, "node1")) == (
-        f"{key}: other users may read this key; run: chown {user} {key}; chmod 400 {key}"
+        f"{key}: other users can read this key; run: chown {user} {key}; chmod 400 {key}"
     )
 
 
@@ -135,7 +135,7 @@ def test_a_key_with_a_password_is_refused_without_asking_for_it(place: Path) -> 
         "openssl ec -in node1.key -aes128 -passout pass:secret -out locked && mv locked node1.key"
     )
     subprocess.run(command, shell=True, cwd=place, check=True, capture_output=True)
-    assert "has a password" in refusal(files(place, "node1"))
+    assert "is protected by a password" in refusal(files(place, "node1"))
 
 
 @pytest.mark.parametrize("which", ["ca.pem", "node1.pem", "node1.key"])
@@ -161,5 +161,5 @@ def test_revoked_certificates_are_refused(place: Path) -> None:
     assert "peers would reject it: certificate revoked" in refusal(files(place, "node2"), "node2")
     (place / "crl.pem").write_text("no PEM\n")
     assert refusal(files(place, "node1")).startswith(
-        f"{place}/crl.pem: has no list of revoked certificates in PEM format"
+        f"{place}/crl.pem: has no revocation list in PEM format"
     )

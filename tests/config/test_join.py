@@ -30,7 +30,7 @@ def test_the_text_of_a_join_is_parsed_back(cluster: bytes, index: int) -> None:
     ],
 )
 def test_other_text_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="is not what `raftctl members add` has printed"):
+    with pytest.raises(ValueError, match="is not a valid join value"):
         parse(text)
 
 
@@ -69,7 +69,7 @@ def test_a_plaintext_member_among_encrypted_ones_must_be_allowed_by_hand(
     assert "# The other members use TLS, but this one does not" in text
     file = tmp_path / "node2.toml"
     file.write_text(text)
-    with pytest.raises(ConfigError, match="tls\\+tcp:// addresses, or allow_plaintext = true"):
+    with pytest.raises(ConfigError, match="tls\\+tcp:// addresses, or set allow_plaintext = true"):
         load(file)
     file.write_text(text.replace("#allow_plaintext", "allow_plaintext"))
     assert load(file).allow_plaintext

@@ -170,7 +170,7 @@ def test_the_error_names_the_cause(place, change, message):
 def test_a_truncated_revocation_list_is_not_skipped(place):
     with (place / "ca.pem").open("a") as file:
         file.write((place / "crl.pem").read_text()[:100])
-    with pytest.raises(CredentialsError, match="has a damaged list of revoked certificates"):
+    with pytest.raises(CredentialsError, match="has a corrupt revocation list"):
         read_port(place)
 
 

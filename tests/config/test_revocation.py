@@ -48,13 +48,15 @@ def test_a_valid_list_is_accepted(place: Path) -> None:
     ],
 )
 def test_text_that_is_not_a_list_is_refused(place: Path, text: str) -> None:
-    assert refusal(place, text).startswith("this is not a list of revoked certificates")
+    assert refusal(place, text).startswith("this is not a revocation list")
 
 
 def test_a_certificate_or_two_lists_are_refused(place: Path) -> None:
     """Nodes would use both parts."""
-    assert refusal(place, (place / "ca.pem").read_text()).startswith("this is not a list")
-    assert refusal(place, 2 * made(place, "node3")).startswith("this is not a list")
+    assert refusal(place, (place / "ca.pem").read_text()).startswith(
+        "this is not a revocation list"
+    )
+    assert refusal(place, 2 * made(place, "node3")).startswith("this is not a revocation list")
 
 
 def test_a_damaged_list_is_refused(place: Path) -> None:
@@ -73,12 +75,12 @@ def test_a_list_that_expires_is_refused(place: Path) -> None:
     revoke(place, "node3")
     text = (place / "crl.pem").read_text()
     (place / "crl.pem").unlink()
-    assert refusal(place, text).startswith("the list expires, and would have to be sent again")
+    assert refusal(place, text).startswith("the list has an expiry date, so it would have")
 
 
 def test_a_list_that_revokes_this_node_is_refused(place: Path) -> None:
     own = of(place, "node1")
-    with pytest.raises(CredentialsError, match="the list would cut off node1, a member"):
+    with pytest.raises(CredentialsError, match="the list would lock out the member node1"):
         revocation.check(own, made(place, "node1"))
 
 

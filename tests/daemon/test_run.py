@@ -102,8 +102,8 @@ def test_an_invalid_configuration_gives_status_78(
     result = CliRunner().invoke(cli, [*command, str(file)])
     assert (result.exit_code, result.stdout, server.configs) == (78, "", [])
     assert result.stderr.splitlines() == [
-        f"error: {file}: nam: unknown; did you mean name?",
-        f"error: {file}: log: 2 is not a string; write it in quotes",
+        f"error: {file}: nam: unknown setting; did you mean name?",
+        f"error: {file}: log: 2 is not a string; put it in quotes",
     ]
 
 
@@ -173,14 +173,17 @@ def test_run_without_a_file_uses_the_only_configuration(
     own = tmp_path / "raftd"
     result = CliRunner().invoke(cli, ["run"])
     assert (result.exit_code, server.configs) == (64, [])
-    assert result.stderr == f"error: no configurations in {own}; name one with --config FILE\n"
+    assert (
+        result.stderr
+        == f"error: found no configurations in {own}; specify one with --config FILE\n"
+    )
     own.mkdir()
     (own / "node1.toml").write_text(ONE)
     CliRunner().invoke(cli, ["run"])
     assert [config.source for config in server.configs] == [own / "node1.toml"]
     (own / "node2.toml").write_text(ONE)
     result = CliRunner().invoke(cli, ["run"])
-    assert f"2 configurations in {own}; name one" in result.stderr
+    assert f"2 configurations in {own}; specify one" in result.stderr
 
 
 @pytest.mark.parametrize(

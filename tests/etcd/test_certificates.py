@@ -40,7 +40,7 @@ def test_it_is_renewed_under_the_same_authority(tmp_path):
     assert [(each.name, each.stat().st_mode & 0o77) for each in tmp_path.iterdir()] == [(FILE, 0)]
     assert OwnCertificate(tmp_path, 2).authority != trusted
     (tmp_path / FILE).write_text("nonsense")
-    with pytest.raises(CredentialsError, match="damaged; delete it"):
+    with pytest.raises(CredentialsError, match="corrupt; delete it"):
         OwnCertificate(tmp_path, 2)
 
 
@@ -50,7 +50,7 @@ def test_the_members_ca_is_refused_for_clients(tmp_path, tmp_path_factory):
     bundle = tmp_path / "bundle.pem"
     bundle.write_text(namesake.file.read_text() + one.file.read_text())
     for clients, peers in [(bundle, one.file), (below, one.file), (one.file, below)]:
-        with pytest.raises(CredentialsError, match="the CA of the members"):
+        with pytest.raises(CredentialsError, match="the members' CA"):
             port_tls.read(Etcd(urls("https://a:1"), ca_file=clients), peers)
     assert port_tls.read(Etcd(urls("https://a:1"), ca_file=namesake.file), one.file).authority
 

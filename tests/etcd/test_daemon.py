@@ -55,7 +55,7 @@ def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory
         node.wait_for_log("failed: peer did not return a certificate")
 
         (tmp_path / "server.pem").write_text("nonsense")
-        assert "kept the certificates" in raftctl(node, "reload")
+        assert "keeping the old certificates" in raftctl(node, "reload")
         assert is_served(client(*old))
         authority.issue("server")
         authority.revoke("old")

@@ -49,14 +49,14 @@ def test_a_setting_has_a_level_or_modules_or_both() -> None:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ("", "'' is not a log level; write one of trace, debug, info, warning"),
-        ("loud", "'loud' is not a log level; write one of trace, debug, info, warning"),
-        ("info,", "has two general levels; write one, and module=level"),
-        ("info,debug", "has two general levels"),
+        ("", "'' is not a log level; use one of trace, debug, info, warning"),
+        ("loud", "'loud' is not a log level; use one of trace, debug, info, warning"),
+        ("info,", "has two default levels; keep one, and use module=level"),
+        ("info,debug", "has two default levels"),
         ("raft=", "'' is not a log level"),
-        ("=debug", "'' is not a module; write one of raft, node, storage, state, transport"),
+        ("=debug", "'' is not a module; use one of raft, node, storage, state, transport"),
         ("rafd=debug", "'rafd' is not a module; did you mean raft?"),
-        ("raft=debug,raft=info", "names raft twice; write it once"),
+        ("raft=debug,raft=info", "lists raft twice; remove one"),
         ("raft=debug=info", "'raft=debug' is not a module"),
     ],
 )

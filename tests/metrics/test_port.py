@@ -157,7 +157,7 @@ def test_the_setting():
     check = CHECKS["listen"]
     assert check("[::1]:9723") == check(["http://[::1]:9723/"]) != check("") == check([])
     for wrong in (9723, True, ":9723", "host", "https://a:1", "tcp://a:1", ["a:1", "a:1"], [""]):
-        with pytest.raises(Wrong, match=r".; write "):
+        with pytest.raises(Wrong, match=r".; use "):
             check(wrong)
 
 

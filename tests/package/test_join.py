@@ -38,7 +38,7 @@ def _tokens(said):
 def test_six_commands(mixed):
     one, two, three = mixed.values()
     for_two, for_three = _tokens(one.sh(INIT))
-    assert "It votes when node3" in two.run("raftd", "join", text=for_two).stdout
+    assert "It becomes a voter when node3" in two.run("raftd", "join", text=for_two).stdout
     assert "node3 has joined" in three.run("raftd", "join", text=for_three).stdout
     for node, host in mixed.items():
         host.until(SAFE)
@@ -58,7 +58,7 @@ def test_six_commands(mixed):
 @pytest.mark.parametrize("system", ["trixie"], indirect=True)
 def test_failures_and_disasters(mixed):
     one, two, three = mixed.values()
-    assert "named first" in two.run(*INIT.split(), check=False).stderr
+    assert "first host in the list" in two.run(*INIT.split(), check=False).stderr
     one.sh("systemctl start raftd@node1")
     said = one.run(*INIT.split(), check=False).stderr
     one.sh(re.search("`(systemctl stop.*?)`", said)[1])

@@ -59,7 +59,7 @@ def test_existing_certificates_are_kept_unless_they_are_renewed(
 ) -> None:
     make(tmp_path, "node1")
     before = of(tmp_path, "node1").certificate
-    assert f"{tmp_path}/node1.pem  exists; --renew" in make(tmp_path, "node1", "node2").output
+    assert f"{tmp_path}/node1.pem  exists; use --renew" in make(tmp_path, "node1", "node2").output
     assert of(tmp_path, "node1").certificate == before
     authority = of(tmp_path, "node1").authority
     assert of(tmp_path, "node2").authority == authority
@@ -134,7 +134,7 @@ def test_wrong_arguments_are_refused_and_change_nothing(
     before = of(tmp_path / "c", "node1").authority
     done = ask(tmp_path / "c", "--renew", "ca")
     assert done.exit_code == 64
-    assert "no node can be called ca" in done.output
+    assert "the name ca is reserved" in done.output
     assert of(tmp_path / "c", "node1").authority == before
     (tmp_path / "file").touch()
     assert ask(tmp_path / "file" / "below", "node1").output.endswith("below: Not a directory\n")

@@ -90,7 +90,7 @@ def test_a_cluster_with_data_keeps_its_nodes(tmp_path: Path, runs: Runs) -> None
     cluster(tmp_path)
     cluster(tmp_path, "--nodes", "5")
     assert [len(children) for children in runs] == [5, 5, 5]
-    assert "with 5 nodes; leave --nodes out, or choose another --data-dir" in (
+    assert "with 5 nodes; omit --nodes, or choose another --data-dir" in (
         refused(cluster(tmp_path, "--nodes", "3"))
     )
     assert len(runs) == 3
@@ -129,8 +129,8 @@ def test_wrong_options_are_refused(
 
 def test_a_path_that_is_too_long_for_sockets_is_refused(tmp_path: Path, runs: Runs) -> None:
     message = refused(cluster(tmp_path / ("d" * 100)))
-    assert "too long for the sockets in it" in message
-    assert "a socket's path at most 107; choose a shorter one" in message
+    assert "too long for the nodes' sockets" in message
+    assert "but the limit for a socket path is 107; choose a shorter one" in message
     assert runs == []
     assert list(tmp_path.iterdir()) == [], "and nothing is created"
 
@@ -144,7 +144,7 @@ def test_a_directory_of_somebody_else_is_refused(
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
 
     monkeypatch.setattr(Path, "iterdir", not_yours)
-    assert f"cannot read {tmp_path}/node1: Permission denied; run this as the user who made" in (
+    assert f"cannot read {tmp_path}/node1: Permission denied; run this as the user who created" in (
         refused(cluster(tmp_path))
     )
     assert len(runs) == 1
@@ -161,7 +161,7 @@ def test_a_directory_that_others_may_write_to_is_refused(
     (directory / "node1" / "raftd.toml.new").symlink_to(tmp_path / "mine")
     place = directory / which
     place.chmod(0o777)
-    assert f"other users may write to {place}; run: chmod go-w {place}, or choose another" in (
+    assert f"other users can write to {place}; run: chmod go-w {place}, or choose another" in (
         refused(cluster(directory))
     )
     assert (tmp_path / "mine").read_text() == "mine"
@@ -197,7 +197,7 @@ def test_a_path_that_cannot_be_a_directory_is_refused(tmp_path: Path, runs: Runs
     (tmp_path / "file").touch()
     assert "is a file" in refused(cluster(tmp_path / "file"))
     assert "cannot write to" in refused(cluster(tmp_path / "file" / "below"))
-    assert "cannot be printed" in refused(cluster(tmp_path / "a\nb"))
+    assert "unprintable characters" in refused(cluster(tmp_path / "a\nb"))
     assert runs == []
 
 
@@ -206,7 +206,7 @@ def test_ports_have_tls_and_stay_those_of_the_first_start(directory, runs):
     cluster(directory, "--nodes", "2", "--base-port", "7301", "--heartbeat-interval-ms", "0.2s")
     assert configs(directory)[0].heartbeat_interval_ms == 200
     (directory / "node1" / "data").touch()
-    assert "leave --base-port out" in refused(cluster(directory, "--base-port", "7400"))
+    assert "omit --base-port" in refused(cluster(directory, "--base-port", "7400"))
     assert "is not a log level" in refused(cluster(directory, "--log", "loud"))
     cluster(directory)
     assert len(runs) == 2

@@ -93,7 +93,7 @@ def test_a_cluster_whose_nodes_cannot_listen_ends_with_the_reason(tmp_path: Path
         taken.bind(str(tmp_path / "node1" / "peer.sock"))
         taken.listen()
         with running(tmp_path, "--nodes", "1") as process:
-            said = "".join(read_until(process, "all nodes have ended"))
+            said = "".join(read_until(process, "all nodes have exited"))
             assert process.wait(PATIENCE_S) == 1
     assert re.search(r"node1 +\| .*critical daemon: .*in use", said)
-    assert "node1 ended with status 75 (" in said
+    assert "node1 exited with status 75 (" in said

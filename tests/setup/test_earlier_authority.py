@@ -18,7 +18,7 @@ def test_it_renews_and_revokes_its_certificates(tmp_path):
     make(place, "node1", "node2")
     (place / "ca.issued").unlink()
     old = copied(place, "node2")
-    assert "ca.issued was made" in make(place, "--renew", "node2").stderr
+    assert "ca.issued from the certificates" in make(place, "--renew", "node2").stderr
     make(place, "--revoke", "node2")
     assert refusal(place, old, "node2") == "certificate revoked"
     assert refusal(place, place, "node1") is None

@@ -95,14 +95,14 @@ def test_the_examples_work_without_a_terminal(tmp_path: Path) -> None:
     [
         (("--tls", "--trust-network", *THREE), "choose one of --tls (encrypt) and --trust-network"),
         (("--trust-network", "node1=tls+tcp://[::1]:1"), "all these addresses are encrypted"),
-        ((), "name the nodes, as in node1=192.0.2.1"),
+        ((), "list the nodes, as in node1=192.0.2.1"),
         (THREE, "can read and change all data: choose --tokens or --tls, or --trust-network"),
-        (("node1",), "'node1' is not a node; write NAME=ADDRESS"),
-        (("node1=",), "'node1=' is not a node"),
+        (("node1",), "'node1' is not a valid node; use NAME=ADDRESS"),
+        (("node1=",), "'node1=' is not a valid node"),
         (("no de=::1",), "is not a valid name"),
         (("node1=a:b",), "the port is not a number"),
         (("node1=a:99999",), "the port is not a number"),
-        (("node1=0.0.0.0",), "means all addresses"),
+        (("node1=0.0.0.0",), "is a wildcard address"),
         (("node1=-",), "write tcp://HOST:PORT"),
         (("node1=::1", "node1=::1"), "node1 is given twice"),
         (("node1=::1", "node2=[::1]:7001"), "tcp://[::1]:7001 is given twice"),
@@ -123,7 +123,7 @@ def test_an_existing_file_is_replaced_only_with_force(tmp_path: Path) -> None:
     file.write_text("# mine\n")
     words = ("--trust-network", "--directory", str(tmp_path), "node1=localhost")
     done = init(*words)
-    assert (done.exit_code, "--force replaces it" in done.stderr) == (64, True)
+    assert (done.exit_code, "use --force to replace it" in done.stderr) == (64, True)
     assert file.read_text() == "# mine\n"
     assert init("--force", *words).exit_code == 0
     assert load(file).members == {"node1": "tcp://localhost:7001"}

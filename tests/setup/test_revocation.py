@@ -108,7 +108,7 @@ def test_revoking_an_unknown_certificate_is_refused(place: Path, tmp_path: Path)
     done = ask(place, "--revoke", "node3", "node4")
     assert (done.exit_code, done.output) == (
         64,
-        f"error: {place}/ca.issued: no certificate was made for node4 with this authority\n",
+        f"error: {place}/ca.issued: this CA has not issued a certificate for node4\n",
     )
     assert not (place / "crl.pem").exists()
     done = ask(tmp_path / "other", "--revoke", "node3")

@@ -95,8 +95,8 @@ def test_each_line_begins_with_the_nodes_name() -> None:
     assert run.said.index("n1      | one") < run.said.index("n1      | two")
     assert "n2      | three" in run.said
     assert "cluster | n1 stopped" in run.said
-    assert f"cluster | n2 ended with status 75 ({MEANINGS[75]})" in run.said
-    assert run.said[-1] == "cluster | all nodes have ended"
+    assert f"cluster | n2 exited with status 75 ({MEANINGS[75]})" in run.said
+    assert run.said[-1] == "cluster | all nodes have exited"
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
@@ -151,7 +151,7 @@ def test_a_node_that_fails_while_stopping_gives_a_failure_status() -> None:
         run.read_until("n1      | up")
         run.process.send_signal(signal.SIGTERM)
         assert run.finish() == 1
-    assert f"cluster | n1 ended with status 74 ({MEANINGS[74]})" in run.said
+    assert f"cluster | n1 exited with status 74 ({MEANINGS[74]})" in run.said
 
 
 def test_invalid_and_very_long_output_is_passed_on() -> None:

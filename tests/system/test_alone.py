@@ -42,7 +42,7 @@ def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
         cluster.start()
         assert tcp_ports(node.pid) == set()
         assert node.log.count("warning") == 1
-        assert "before `raftctl members add`, write tls+tcp://, or allow" in node.log
+        assert "before `raftctl members add`, use tls+tcp://, or set allow" in node.log
 
 
 def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
@@ -58,7 +58,7 @@ def test_a_single_node_needs_an_address_before_another_member_is_added() -> None
         node = cluster["node1"]
         cluster.wait_until_writable(node, "a", "1")
         address = f"tcp://127.0.0.1:{free_port()}"
-        expected = "node1 does not listen for other nodes: run `raftctl members set-address node1"
+        expected = "node1 is not listening for other nodes: run `raftctl members set-address node1"
         _refuses_another(node, expected)
         assert change(cluster, "set_address", "node1", address=address)["refused"] is None
         _refuses_another(node, expected)
@@ -75,8 +75,8 @@ def test_a_single_node_needs_an_address_before_another_member_is_added() -> None
             node.start()
             node.wait_for_exit(78)
             assert (
-                f'node1 needs an address, for the other members; write node1 = "{address}"'
-                in node.log_of_this_life
+                "node1 needs an address, because the cluster has other members;"
+                f' set node1 = "{address}"' in node.log_of_this_life
             )
 
 

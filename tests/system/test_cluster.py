@@ -290,7 +290,7 @@ def test_sigterm_right_after_the_start_ends_it() -> None:
         node = cluster["node1"]
         for _ in range(3):
             node.start()
-            node.wait_for_log("node1 runs raftd")
+            node.wait_for_log("node1 started: raftd")
             node.stop()
 
 
@@ -306,7 +306,7 @@ def test_sighup_reads_levels_again() -> None:
         node.settings["log"] = "nonsense"
         node.write_config()
         node.signal(signal.SIGHUP)
-        node.wait_for_log("kept the log levels")
+        node.wait_for_log("keeping the old log levels")
         cluster.wait_until_writable(node)
 
 

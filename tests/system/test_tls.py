@@ -92,8 +92,8 @@ def test_renewed_certificates_need_no_restart() -> None:
         with node.client() as client, pytest.raises(CallError) as refused:
             client.call("Node.Reload")
         reason = refused.value.parameters["reason"]
-        assert "kept the certificates: " in reason
-        assert "node1.key: is not the key of " in reason
+        assert "keeping the old certificates: " in reason
+        assert "node1.key: does not match " in reason
         assert _serial_number(node, place) == before
         shutil.copy(place / "node1.key", node.directory / "tls")
         with node.client() as client:

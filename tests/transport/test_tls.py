@@ -191,7 +191,7 @@ async def test_a_list_that_revokes_a_peer_is_refused(tmp_path: Path) -> None:
         make(tmp_path, "--revoke", "node3")
         await node1.check_revoked((tmp_path / "crl.pem").read_text())
         make(tmp_path, "--revoke", "node2")
-        with pytest.raises(CredentialsError, match="the list would cut off node2, a member"):
+        with pytest.raises(CredentialsError, match="the list would lock out the member node2"):
             await node1.check_revoked((tmp_path / "crl.pem").read_text())
     async with calling(None) as plain:
         with pytest.raises(CredentialsError, match="the leader has no"):

@@ -79,7 +79,7 @@ async def test_an_action_without_a_parameter_is_refused(
         ),
         (
             {"action": "add", "name": "n4", "address": "tcp://[::]:1"},
-            "write the one at which peers",
+            "use the address at which peers",
         ),
         (
             {"action": "replace", "name": "n3", "new_name": "", "address": URL},
