@@ -160,7 +160,7 @@ def test_the_smallest_allowed_limit_is_accepted(file: Path) -> None:
         ),
         ('node2 = "TLS+TCP://192.0.2.1:07001"', "is also the address of node1; change one"),
         ('node2 = "tcp://127.0.0.1:70010"', "the port is not a number from 1 to 65535"),
-        ('node2 = "tcp://127.0.0.1"', "the port is missing; write tcp://HOST:PORT"),
+        ('node2 = "tcp://127.0.0.1"', "the port is missing; use tcp://HOST:PORT"),
         ('node2 = "tcp://[::]:7001"', "is a wildcard address; use the address"),
         ("node2 = 7002", "7002 is not a string; put it in quotes"),
         ('node.2 = "tcp://127.0.0.1:7002"', "is a table; quote a name that contains a dot"),
