@@ -76,7 +76,8 @@ def send_entries(state: State, now: float, peer: str, progress: Progress) -> Non
 
 
 def _max_in_flight(state: State, progress: Progress) -> int:
-    """A few small entries do not wait for the round trip of earlier ones."""
+    """Return how many requests may be in flight. A few small entries get a higher limit, so that
+    they do not wait for the round trip of earlier ones."""
     settings, log, saved = state.settings, state.log, progress.match_index
     is_few = state.has_shortcuts and log.last_index - saved <= overlap.FEW
     if is_few and log.bytes_above(saved) <= settings.max_append_bytes >> progress.halvings:
@@ -102,7 +103,7 @@ def entries_read(state: State, now: float, peer: str, entries: tuple[Entry, ...]
 
 def send_heartbeats(state: State, now: float) -> None:
     """Paper 5.2: "periodic heartbeats (AppendEntries RPCs that carry no log entries)". They refer
-    only to entries that the follower has acknowledged, so it can accept them at once."""
+    only to entries that the follower has acknowledged, so it can accept them immediately."""
     interval = state.settings.heartbeat_interval
     for peer, progress in state.progress.items():
         if now - progress.last_sent >= interval / 2:
@@ -241,7 +242,7 @@ def advance_commit_index(state: State) -> None:
 
 
 def _match_index(state: State, name: str) -> int:
-    """How much of the log a voter has saved. For the leader, too, only that counts (10.2.1)."""
+    """Return the last index that a voter has saved. This applies to the leader too (10.2.1)."""
     if name == state.name:
         return state.persisted_index
     progress = state.progress.get(name)
@@ -249,7 +250,7 @@ def _match_index(state: State, name: str) -> int:
 
 
 def has_quorum(state: State, now: float) -> bool:
-    """True if a majority of the voters answered within the last election timeout (thesis 6.2)."""
+    """True if a majority of the voters responded within the last election timeout (thesis 6.2)."""
     oldest = now - state.settings.election_timeout[0]
 
     def recent(name: str) -> bool:

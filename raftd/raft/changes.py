@@ -124,8 +124,8 @@ class _Draft:
 
 
 def target(members: Configuration, change: Change, index: int) -> Configuration:
-    """The configuration after `change`. `members` must not be joint. `index` is that of the new
-    CONFIGURATION entry: the membership index of a member that it admits. Raises ChangeRefused."""
+    """Return the configuration after `change`. `members` must not be joint. `index` is that of the
+    new CONFIGURATION entry, which is a new member's membership index. Raises ChangeRefused."""
     assert not members.is_joint, "one change at a time"
     draft = _Draft(members)
     match change:
@@ -211,7 +211,7 @@ def _replace(draft: _Draft, members: Configuration, change: ReplaceMember, index
 
 
 def promoted(members: Configuration, name: str) -> Configuration:
-    """The configuration in which the learner `name` is a voter, without the member it replaces."""
+    """Return the configuration with the learner `name` as a voter, without any that it replaces."""
     draft = _Draft(members)
     replaced = draft.promotions.pop(name)
     draft.learners.discard(name)
@@ -222,7 +222,7 @@ def promoted(members: Configuration, name: str) -> Configuration:
 
 
 def first_step(members: Configuration, new: Configuration) -> Configuration:
-    """What must be in force before `new`: C_old,new if the voters change, else `new` itself."""
+    """Return the first configuration to append: C_old,new if the voters change, else `new`."""
     if new.voters == members.voters:
         return new
     return msgspec.structs.replace(
@@ -235,7 +235,7 @@ def first_step(members: Configuration, new: Configuration) -> Configuration:
 
 
 def last_step(joint: Configuration) -> Configuration:
-    """C_new: the joint configuration without its old half."""
+    """Return C_new: the joint configuration without its old half."""
     staying = (*joint.voters, *joint.learners)
     return msgspec.structs.replace(
         joint,

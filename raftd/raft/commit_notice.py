@@ -1,9 +1,9 @@
-"""Tells followers of a commit when no further entry does: `tell_followers`.
+"""`tell_followers`: notifies followers of a commit when no further entry does.
 
 A follower's watchers and locks see a change only when it knows that the entry is committed. The
-next AppendEntries says so, but in a quiet cluster that is the next heartbeat. So the leader sends
-one at once. While writes follow each other closely, it first waits a moment for the next one,
-unless the follower's clients are waiting. Such a follower gets a promise instead, if it can.
+next AppendEntries tells it, but in a quiet cluster that is the next heartbeat. So the leader sends
+one immediately. While writes follow each other closely, it first waits a moment for the next one,
+unless the follower's clients are waiting. Such a follower gets a promise instead, if possible.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftd.raft.state import State
 
 
 def tell_followers(state: State, now: float) -> None:
-    """Call this before each update of a leader."""
+    """Send the heartbeats that announce new commits. Call this before each update of a leader."""
     notice, pause = state.pacing, state.settings.batch_pause
     if pause is None:
         return
@@ -39,7 +39,7 @@ def tell_followers(state: State, now: float) -> None:
 
 
 def _has_news(state: State, peer: str, progress: Progress) -> bool:
-    """Whether a heartbeat would let the follower commit more. It may give a promise for that."""
+    """Return whether a heartbeat would let the follower commit more. May give it a promise."""
     told = _told(progress)
     sent_and_saved = min(progress.next_index - 1, state.persisted_index)
     is_open = sent_and_saved > max(told, state.commit_index)

@@ -12,12 +12,12 @@ from collections.abc import Mapping
 import msgspec
 
 AUTHORITY = b""
-"""In the place of a certificate: any that the cluster's CA has made for this member."""
+"""Stands in for a certificate: any that the cluster's CA has issued for this member."""
 TOKEN_LIFE_MS = 3_600_000
 
 
 class Token(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Lets one host join. `hash` is that of its secret. Times are Unix times of a leader."""
+    """A join token for one host. `hash` is that of its secret. Times are a leader's Unix times."""
 
     hash: bytes
     made_ms: int
@@ -32,7 +32,7 @@ class MemberKeys(msgspec.Struct, frozen=True, omit_defaults=True):
     """How a member proves who it is, if the members have their own keys (raftd.node.keys)."""
 
     certificates: tuple[bytes, ...] = ()
-    """None until it has joined. Two during a renewal: the old one, then the new one."""
+    """Empty until the member has joined. During a renewal: the old one, then the new one."""
     token: Token | None = None
     must_renew: bool = False
     promote_alone: bool = False
@@ -65,7 +65,7 @@ class Configuration(msgspec.Struct, frozen=True):
 
     @property
     def keys(self) -> Mapping[str, MemberKeys]:
-        """One for each member, or none if the members do not have their own keys."""
+        """The keys of each member. Empty if the members do not have their own keys."""
         return {} if self.own_keys is msgspec.UNSET else self.own_keys
 
     @property
@@ -116,7 +116,7 @@ _decoder = msgspec.msgpack.Decoder(Configuration)
 
 
 def encode(configuration: Configuration) -> bytes:
-    """The payload of a CONFIGURATION entry."""
+    """Return the payload of a CONFIGURATION entry."""
     return msgspec.msgpack.encode(configuration)
 
 

@@ -43,7 +43,7 @@ class SetCertificates(msgspec.Struct, frozen=True, tag="certificates"):
 
 
 class RenewKeys(msgspec.Struct, frozen=True, tag="renew"):
-    """Ask all members to make new keys; with `first`, to replace those from the authority."""
+    """Ask all members to generate new keys; with `first`, to replace those from the CA."""
 
     first: bool = False
 
@@ -52,7 +52,7 @@ KeyChange = NewToken | UseToken | SetCertificates | RenewKeys
 
 
 def changed(members: Configuration, change: KeyChange) -> dict[str, MemberKeys]:
-    """Raises ChangeRefused."""
+    """Return the members' keys after `change`. Raises ChangeRefused."""
     if isinstance(change, RenewKeys):
         return _renewing(members, change)
     old = members.keys.get(change.name)
@@ -77,7 +77,7 @@ def changed(members: Configuration, change: KeyChange) -> dict[str, MemberKeys]:
 
 
 def invited(members: Configuration, token: Token | None) -> MemberKeys | None:
-    """What a new member begins with; None in a cluster without own keys. Raises ChangeRefused."""
+    """Return a new member's initial keys, or None without own keys. Raises ChangeRefused."""
     if token is None:
         if members.keys:
             raise ChangeRefused(

@@ -84,7 +84,7 @@ class Log:
         return tuple(self._runs)
 
     def term(self, index: int) -> int | None:
-        """The term of the entry at `index`, or None if there is no such entry or it is unknown."""
+        """Return the term of the entry at `index`, or None if it does not exist or is unknown."""
         runs = self._runs
         if runs and runs[-1][0] <= index <= self.last_index:
             return runs[-1][1]
@@ -120,14 +120,14 @@ class Log:
             self._runs.pop()
 
     def entry(self, index: int) -> Entry | None:
-        """The entry at `index` if it is in memory."""
+        """Return the entry at `index`, or None if it is not in memory."""
         if self._tail_first <= index <= self.last_index:
             return self._tail[index - self._tail_first]
         return None
 
     def slice(self, first: int, max_bytes: int) -> tuple[Entry, ...] | None:
-        """Entries from `first` on: at least one, and more up to `max_bytes`. Returns None if they
-        are not in memory."""
+        """Return entries from `first` on: at least one, and more up to `max_bytes`. Return None if
+        they are not in memory."""
         if first > self.last_index:
             return ()
         if first < self._tail_first:
@@ -137,7 +137,7 @@ class Log:
         return tuple(self._tail[start : max(end, start + 1)])
 
     def bytes_above(self, index: int) -> int:
-        """The size of the entries after `index`, as far as they are in memory."""
+        """Return the size of the entries after `index` that are in memory."""
         return self._starts[-1] - self._starts[max(0, index + 1 - self._tail_first)]
 
     def evict(self, up_to: int, max_bytes: int) -> None:
@@ -172,7 +172,7 @@ class Log:
         self._tail_first = index + 1
 
     def last_index_with_term_at_most(self, term: int, index: int) -> int:
-        """The largest index <= `index` whose term is <= `term`, or the base if there is none.
+        """Return the largest index <= `index` whose term is <= `term`, or else the base index.
 
         With it, a leader skips all entries of a conflicting term in one step (end of paper 5.3).
         """

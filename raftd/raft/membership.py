@@ -22,7 +22,7 @@ from raftd.raft.view import View
 
 
 def under_way(state: View) -> str | None:
-    """Why the leader cannot start a change now, or None if it can."""
+    """Return why the leader cannot start a change now, or None if it can."""
     if state.commit_index < state.term_start_index:
         # Otherwise two leaders could each start a change from a configuration that the other has
         # replaced (raft-dev, July 2015: "bug in single-server membership changes").
@@ -65,7 +65,9 @@ def go_on(state: State, now: float) -> None:
 
 
 def needs_partner(members: Configuration, name: str) -> bool:
-    """A single voter that expects several others promotes two in one step. Two voters stop if
+    """Return whether `name` must be promoted together with another learner.
+
+    A single voter that expects several others promotes two in one step. Two voters lose quorum if
     either fails, and then the third could not join."""
     return (
         name in members.keys
@@ -77,8 +79,8 @@ def needs_partner(members: Configuration, name: str) -> bool:
 
 
 def _pair(state: State, name: str) -> list[str]:
-    """`name` and another learner that can be promoted with it, or nobody. The other may lag a
-    little, because the leader and `name` are a majority."""
+    """Return `name` and another learner that can be promoted with it, or an empty list. The other
+    may lag a little, because the leader and `name` are a majority."""
     index, members = state.configurations[-1]
     for other, replaced in sorted(members.promotions.items()):
         progress = state.progress[other]
@@ -88,8 +90,8 @@ def _pair(state: State, name: str) -> list[str]:
 
 
 def unaware(state: View, new: Configuration) -> list[str]:
-    """The voters of `new` that may not have saved all certificates. A promotion waits for them,
-    because otherwise a running majority could refuse each other's connections."""
+    """Return the voters of `new` that may not have saved all certificates. A promotion waits for
+    them, because otherwise a running majority could refuse each other's connections."""
     index, members = state.configurations[-1]
     if not members.keys:
         return []
@@ -138,7 +140,7 @@ def _has_caught_up(state: State, now: float, progress: Progress | None) -> bool:
 
 
 def describe(members: Configuration) -> str:
-    """The members as text for people: both halves, learners, and planned promotions."""
+    """Describe the members in one line: both halves, learners, and planned promotions."""
     text = ", ".join(members.voters) or "nobody"
     if members.is_joint:
         text = f"{', '.join(members.outgoing_voters)} -> {text}"

@@ -66,7 +66,7 @@ class AppendEntriesResponse(msgspec.Struct, frozen=True, tag="append!", omit_def
     conflict_index: Counter = 0
     conflict_term: Counter = 0
     saved_index: Counter = 0
-    """The answer to a request with a promise: see `promises.report`."""
+    """The response to a request with a promise: see `promises.report`."""
 
 
 class InstallSnapshotRequest(msgspec.Struct, frozen=True, tag="snapshot?"):
@@ -99,7 +99,7 @@ class InstallSnapshotResponse(msgspec.Struct, frozen=True, tag="snapshot!"):
 
 
 class TimeoutNowRequest(msgspec.Struct, frozen=True, tag="timeout-now?"):
-    """Thesis 3.10: the leader hands over, and the recipient starts an election at once."""
+    """Thesis 3.10: the leader transfers leadership, and the recipient campaigns immediately."""
 
     term: Counter
     request_id: Counter

@@ -1,4 +1,4 @@
-"""When a round starts although earlier ones are still under way: `may_start`.
+"""`may_start`: decides whether a round starts while earlier ones are still in flight.
 
 A round is a message for all the reads or writes that have gathered. With one round at a time, a
 second client waits for the first one's round trip. But each round costs CPU time, so many clients
@@ -15,5 +15,6 @@ LONG = 0.003
 
 
 def may_start(rounds: int, waiting: int, age: float) -> bool:
-    """`rounds` are under way, the newest for `age` seconds. `waiting` counts their calls, too."""
+    """Return whether another round may start while `rounds` are in flight, the newest for `age`
+    seconds. `waiting` is the number of waiting calls, including those in these rounds."""
     return rounds < MAX_ROUNDS and (waiting <= FEW or age >= LONG)

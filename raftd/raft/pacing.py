@@ -1,9 +1,9 @@
-"""Which followers a leader sends to at once: `may_send_entries` and `may_send`.
+"""`may_send_entries` and `may_send`: decide which followers a leader sends to immediately.
 
-A commit or a read needs only a majority. So a busy leader prefers the followers whose answers have
-made the last one, and sends to the others once in each `batch_pause`. If one of those then answers
-first, it becomes preferred. So a follower that freezes costs one pause, and a quiet leader sends
-everything to all at once. This only delays messages, as any network may: no safety depends on it.
+A commit or a read needs only a majority. So a busy leader prefers the followers that formed the
+last majority, and sends to the others once in each `batch_pause`. If one of those then responds
+first, it becomes preferred. So a follower that freezes costs one pause, and an idle leader sends to
+all followers immediately. This only delays messages, as any network may: no safety depends on it.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from raftd.raft.state import State
 MAX_HELD_ENTRIES = 256
 MAX_HELD_BYTES = 256 << 10
 HURRY = 1.0
-"""Seconds for which a follower whose clients wait gets entries and commits at once."""
+"""Seconds for which a follower with waiting clients gets entries and commits immediately."""
 
 
 def prefer(
     state: State, before: tuple[str, ...], has_answered: Callable[[Progress], bool]
 ) -> tuple[str, ...]:
-    """A majority has answered. Returns the followers that are preferred from now on."""
+    """Return the followers that are preferred from now on, after a majority has responded."""
     voters, progress = state.configuration.voters, state.progress
     peers = dict.fromkeys(before + voters)
     found = [p for p in peers if p in progress and p in voters and has_answered(progress[p])]
@@ -46,7 +46,8 @@ def may_send_entries(state: State, now: float, peer: str, progress: Progress) ->
 
 
 def may_send(state: State, now: float, preferred: tuple[str, ...], last: float) -> bool:
-    """Is a follower that is not `preferred` due again? If not, the leader wakes up when it is."""
+    """Return whether a follower that is not `preferred`, and was last sent to at `last`, is due
+    again. If it is not, set the deadline at which the leader wakes up for it."""
     due = last + (state.settings.batch_pause or 0.0)
     if now >= due or not preferred or _is_changing(state):
         return True
@@ -55,7 +56,7 @@ def may_send(state: State, now: float, preferred: tuple[str, ...], last: float) 
 
 
 def _is_changing(state: State) -> bool:
-    """Leadership or members. A leader that stops also transfers its leadership."""
+    """Return whether leadership or membership is changing. A stopping leader transfers too."""
     index, members = state.configurations[-1]
     is_settled = index <= state.commit_index and not (members.is_joint or members.promotions)
     return state.transfer is not None or not is_settled

@@ -75,14 +75,14 @@ class Progress:
         """Its next entries are being read from disk."""
         self.last_contact = now
         self.answers = True
-        """Whether the latest request that has ended was answered."""
+        """Whether the most recently completed request got a response."""
         self.last_sent = float("-inf")
         self.entries_sent = self.asked_at = float("-inf")
         """When it last got entries, and a heartbeat for a ReadIndex round."""
         self.asked_id = 0
         """The `required_id` of that round."""
         self.hurried_until = float("-inf")
-        """Until then its own clients wait for what it applies."""
+        """Until this time, the follower's clients are waiting, so nothing is delayed for it."""
         self.told_commit = 0
         """The commit index that the follower learns from the latest request."""
         self.awaited = 0

@@ -1,4 +1,4 @@
-"""A follower sees a commit by itself, if it and the leader are a majority: `give` and `follow`.
+"""`give` and `follow`: a follower detects a commit itself if it and the leader are a majority.
 
 The leader promises: "I have saved my log up to this index, and with you that is a majority." What
 the follower has saved of that is then on a majority's disks. If it is of the leader's term, it is
@@ -19,7 +19,8 @@ from raftd.raft.state import PendingRead, State
 
 
 def may_give(state: State, peer: str) -> bool:
-    """Not during a change of members, and never to a learner or with five voters."""
+    """Return whether `peer` and the leader are a majority that may use promises. They are not
+    during a membership change, or if `peer` is a learner, or with four or more voters."""
     index, members = state.configurations[-1]
     if not state.gives_promises or peer not in state.progress:
         return False
@@ -42,7 +43,7 @@ def expect(state: State, peer: str) -> bool:
 
 
 def give(state: State, peer: str, index: int) -> bool:
-    """Returns whether `peer` may be told that `index` is committed once it has saved it."""
+    """Promise `peer` that `index` is committed once it has saved it. Return False if refused."""
     if index > state.persisted_index or not may_give(state, peer):
         return False
     progress = state.progress[peer]
@@ -52,16 +53,17 @@ def give(state: State, peer: str, index: int) -> bool:
 
 
 def take_report(progress: Progress, saved_index: int) -> None:
-    """A follower has said how much it has saved. Its acknowledgement may be late, or lost."""
+    """Record how much a follower reports as saved. Its acknowledgement may be late, or lost."""
     kept = min(saved_index, progress.promised)
     if kept > progress.match_index:
         progress.matched(kept)
 
 
 def is_accounted_for(state: State, read: PendingRead) -> bool:
-    """Whether the leader knows of all that followers had committed when `read` began. Each promise
-    is committed here, or its holder has reported since then. An earlier report would not do: the
-    holder may have saved and committed more after it."""
+    """Return whether the leader knows of all that followers had committed when `read` began.
+
+    Each promise must be committed here, or its holder must have reported since then. An earlier
+    report is not enough: the holder may have saved and committed more after it."""
     for peer, progress in state.progress.items():
         is_open = min(progress.promised, read.promised) > state.commit_index
         if is_open and peer != read.witness and progress.reported_id < read.required_id:
@@ -70,8 +72,8 @@ def is_accounted_for(state: State, read: PendingRead) -> bool:
 
 
 def committed(state: State) -> int:
-    """The last entry that any server is known to have been able to commit. During a change of
-    members, the leader's own commit index can be lower."""
+    """Return the last entry that any server is known to have been able to commit. During a
+    membership change, the leader's own commit index can be lower."""
     kept = [min(each.promised, each.match_index) for each in state.progress.values()]
     return max([state.commit_index, *kept])
 
@@ -94,7 +96,7 @@ def follow(state: State) -> None:
 
 
 def report(state: State) -> int:
-    """The most that this server can have committed by promises of its term. Its commit index would
-    not do, because a restart lowers that."""
+    """Return the highest index that this server can have committed by promises of its term. Its
+    commit index cannot be used, because a restart lowers that."""
     saved = state.persisted_index
     return saved if state.log.term(saved) == state.current_term else 0

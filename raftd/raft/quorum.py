@@ -8,7 +8,7 @@ from raftd.raft.configuration import Configuration
 
 
 def size(voters: Collection[str]) -> int:
-    """How many of `voters` are a majority."""
+    """Return how many of `voters` form a majority."""
     return len(voters) // 2 + 1
 
 
@@ -22,12 +22,12 @@ def has_majority(configuration: Configuration, agrees: Callable[[str], bool]) ->
 
 
 def can_still_win(configuration: Configuration, refused: Collection[str]) -> bool:
-    """False if so many voters have refused that the others are no majority."""
+    """False if so many voters have refused that the others are not a majority."""
     return has_majority(configuration, lambda name: name not in refused)
 
 
 def committed(configuration: Configuration, match_index: Callable[[str], int]) -> int:
-    """The largest index that a majority of each half has saved (paper 5.3, Figure 2)."""
+    """Return the largest index that a majority of each half has saved (paper 5.3, Figure 2)."""
     return min(
         [
             sorted(map(match_index, half), reverse=True)[size(half) - 1]

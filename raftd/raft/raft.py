@@ -1,6 +1,6 @@
 """`Raft`: the interface of the algorithm.
 
-Each method takes the time as `now`, in monotonic seconds, and returns at once. `take_update()`
+Each method takes the time as `now`, in monotonic seconds, and never blocks. `take_update()`
 returns the work that follows from all calls since the last update. So many writes can share one
 save and one AppendEntries for each follower (group commit).
 """
@@ -176,7 +176,7 @@ class Raft:
             become_follower(state, now, state.current_term, None)
 
     def rank(self, ranks: Mapping[str, int]) -> None:
-        """Set which successor this leader prefers: the highest rank, and never rank 0."""
+        """Set this leader's preferences for a successor. The highest rank wins; 0 excludes."""
         self.state.ranks = dict(ranks)
 
     def set_details(self, wanted: bool) -> None:
@@ -184,7 +184,7 @@ class Raft:
         self.state.has_details = wanted
 
     def use_shortcuts(self) -> None:
-        """Record that all members know witnesses, promises and overlapping rounds."""
+        """Record that all members support witnesses, promises and overlapping rounds."""
         self.state.has_shortcuts = self.state.gives_promises = True
 
     def read_index(
@@ -192,7 +192,7 @@ class Raft:
     ) -> int:
         """Ask for a linearizable read. The returned ticket comes back in an update's `reads`.
 
-        Without `needs_index`, the answer only proves that this server still leads. Raises
+        Without `needs_index`, the answer only proves that this server is still the leader. Raises
         NotLeader.
         """
         self._now = now
@@ -203,17 +203,17 @@ class Raft:
         return ticket
 
     def hurry(self, now: float, follower: str) -> None:
-        """Send this follower entries and commits at once for a while."""
+        """Send this follower entries and commits without delay for a while."""
         if follower in self.state.progress:
             self.state.progress[follower].hurried_until = now + pacing.HURRY
 
     def expect_promise(self, follower: str) -> bool:
-        """The follower wants a promise for the newest entries. Returns whether it can get one soon.
-        If so, it gets these entries at once."""
+        """Record that the follower wants a promise for the newest entries, and return whether it
+        can get one soon. If so, it gets these entries immediately."""
         return promises.expect(self.state, follower)
 
     def promise(self, follower: str, index: int) -> bool:
-        """Returns whether the follower may be sent a promise for `index` now."""
+        """Give the follower a promise for `index`, if that is allowed now. Return whether it is."""
         return promises.give(self.state, follower, index)
 
     def promised(self, term: int, index: int) -> None:
@@ -221,14 +221,14 @@ class Raft:
         promises.hear(self.state, term, index)
 
     def witness(self) -> Witness:
-        """What this server can say for the reads that have begun so far."""
+        """Return this server's witness statement for the reads that have begun so far."""
         state = self.state
         return Witness(state.name, state.current_term, promises.report(state))
 
     def transfer_leadership(
         self, now: float, target: str | None = None, *, resign: bool = False
     ) -> str:
-        """Hand leadership to `target`, or else to the best follower. Returns the target's name.
+        """Transfer leadership to `target`, or else to the best follower. Return the target's name.
 
         The best follower has the highest rank, then the longest log. With `resign`, this server
         steps down after an election timeout, even if nobody has taken over. Raises NotLeader, Busy,
@@ -248,7 +248,7 @@ class Raft:
 
     def set_may_lead(self, now: float, may_lead: bool) -> None:
         """Set whether this server may lead. It may not while its disk accepts no writes. Then it
-        does not campaign, and a leader hands over to the best follower, or just steps down."""
+        does not campaign, and a leader transfers leadership to the best follower, or steps down."""
         self._now = now
         state = self.state
         state.may_lead = may_lead
@@ -257,7 +257,8 @@ class Raft:
 
     def set_reluctant(self, now: float, is_reluctant: bool) -> None:
         """Set whether this server campaigns only as a last resort. It cannot just abstain: if it
-        has the longest log of a majority, nobody else can win. The caller hands over afterwards."""
+        has the longest log of a majority, nobody else can win. If it wins, the caller transfers
+        leadership afterwards."""
         self._now = now
         state = self.state
         if is_reluctant != state.is_reluctant:
@@ -347,7 +348,7 @@ class Raft:
         return update
 
     def has_quorum(self, now: float) -> bool:
-        """True if this server leads and a majority answered within the last election timeout."""
+        """True if this server leads and a majority responded within the last election timeout."""
         return append_entries.has_quorum(self.state, now)
 
     # ---- private
@@ -382,8 +383,8 @@ class Raft:
         return state
 
     def _resign(self, now: float) -> None:
-        """Hand over, and step down after an election timeout in any case. If nobody can take over,
-        step down at once."""
+        """Transfer leadership, and step down after an election timeout in any case. If nobody can
+        take over, step down immediately."""
         state = self.state
         if state.role is LEADER and state.transfer is not None:
             state.transfer.resign = True

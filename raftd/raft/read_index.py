@@ -86,7 +86,8 @@ def _prefer_those_of(state: State, read: PendingRead) -> None:
 
 
 def _final_index(state: State, read: PendingRead) -> int | None:
-    """It covers what followers have committed by promises. None if that is not known yet."""
+    """Return the read index, including what followers have committed by promises. Return None if
+    that is not known yet."""
     if read.promised <= read.index:
         return read.index
     if not promises.is_accounted_for(state, read):

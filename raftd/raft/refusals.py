@@ -1,4 +1,4 @@
-"""Why a change of the members is not made."""
+"""The errors for membership changes that are refused."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ class NothingToDo(ChangeRefused):
 
 
 def no_member(name: str) -> str:
-    """The message for a change that names somebody who is not a member."""
+    """Return the message for a change that names a nonexistent member."""
     return f"there is no member {name}"

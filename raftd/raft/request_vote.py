@@ -56,10 +56,11 @@ def handle_request(state: State, now: float, sender: str, request: RequestVoteRe
 
 
 def _give_way(state: State, now: float, rival: str, request: RequestVoteRequest) -> None:
-    """Two servers that pass their pre-votes together would split the vote. So a follower that has
-    granted a pre-vote waits a moment, and of two pre-candidates the second by log and name stops.
+    """Yield to a rival, because two servers that pass their pre-votes together split the vote.
 
-    The rival may be unable to win. So this never refuses a vote, and happens once in a term."""
+    A follower that has granted a pre-vote waits a moment. Of two pre-candidates, the one that ranks
+    second by log and name stops. The rival may be unable to win, so this never refuses a vote, and
+    happens only once in a term."""
     if state.gave_way_in == state.current_term:
         return
     has_longer_log = request.last_log_index != state.log.last_index
@@ -74,8 +75,8 @@ def _give_way(state: State, now: float, rival: str, request: RequestVoteRequest)
 
 
 def _stand_in(state: State, now: float) -> None:
-    """A reluctant server has refused a candidate whose log is shorter, so it may be needed. It
-    campaigns as soon as the timers of all willing voters have ended."""
+    """Make a reluctant server campaign as soon as the timers of all willing voters have expired.
+    It has refused a candidate whose log is shorter, so it may be needed."""
     all_ended = max(now, state.last_leader_contact + state.settings.election_timeout[1])
     soon = all_ended + state.settings.heartbeat_interval
     state.election_deadline = min(state.election_deadline, soon)

@@ -124,15 +124,17 @@ class Transfer:
 
 
 class Pacing(msgspec.Struct):
-    """When a leader sends what can wait: see pacing.py and commit_notice.py."""
+    """A leader's state for delaying messages that can wait: see pacing.py and commit_notice.py."""
 
     for_entries: tuple[str, ...] = ()
     for_reads: tuple[str, ...] = ()
-    """The preferred followers; empty until a majority has answered."""
+    """The preferred followers; empty until a majority has responded."""
     committed_at: float | None = None
-    """Since when the whole log is committed."""
+    """When the whole log became committed. None while it has uncommitted entries."""
     pause: float = 0.0
+    """Seconds to wait for another write before a commit is announced."""
     deadline: float = math.inf
+    """When the next delayed message is due."""
 
 
 class State:
@@ -195,7 +197,7 @@ class State:
         self.contradiction: str | None = None
         """Describes an entry of a leader that differs from a committed entry of this server."""
         self.has_shortcuts = False
-        """Whether all members know witnesses, promises and overlapping rounds."""
+        """Whether all members support witnesses, promises and overlapping rounds."""
         self.promise = (0, 0)
         """Term and index of the newest promise that this server has got: see promises.py."""
         # candidates
@@ -218,6 +220,7 @@ class State:
         self.next_request_id = 1
         # the next update
         self.given_index = recovered.last_index
+        """The last entry that an update has already handed out to be saved."""
         self.given_hard_state = self._hard_state = recovered.hard_state
         self.messages: list[Outgoing] = []
         self.messages_after_save: list[Outgoing] = []

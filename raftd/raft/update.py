@@ -56,7 +56,7 @@ class ReadReady(msgspec.Struct, frozen=True):
 class Update(msgspec.Struct, frozen=True):
     """The fields are in the order of the work:
 
-    1. Send `messages` at once, even before the save has finished (thesis 10.2.1).
+    1. Send `messages` immediately, even before the save has finished (thesis 10.2.1).
     2. Save `hard_state`, then `snapshot_to_install`, then `entries`. A snapshot replaces log and
        state. The `entries` are contiguous, and the first one replaces everything that was saved
        at its index and after it.

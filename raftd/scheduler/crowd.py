@@ -1,7 +1,7 @@
 """`Crowd` wakes many tasks a few at a time.
 
-trio runs all tasks that are ready before it looks at sockets and timers again. With ten thousand,
-a leader would send no heartbeat for a second.
+trio runs all tasks that are ready before it polls sockets and timers again. With ten thousand ready
+tasks, a leader would send no heartbeat for a second.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Crowd:
 
 
 class Signal:
-    """Like trio.Event, for a task in a crowd: it is set at once, but may wake the task later."""
+    """Like trio.Event, but a `Crowd` may wake the waiting task some turns after `set`."""
 
     __slots__ = ("_crowd", "_event", "_is_set")
 

@@ -1,7 +1,7 @@
-"""`moved`: has glibc give free memory back while a large answer is made or sent.
+"""`moved`: makes glibc return free memory to the kernel while a large response is built or sent.
 
-glibc keeps what is freed in the middle of its heap, and does not always use that first. An answer
-that is converted piece by piece would then take as much memory as all its forms together.
+glibc keeps memory that is freed in the middle of its heap, and does not always reuse it first. A
+response that is converted piece by piece would then take as much memory as all its forms together.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _bytes = 0
 
 
 def moved(size: int) -> None:
-    """So many bytes of it have come or gone. Any thread may call this."""
+    """Count `size` bytes as allocated or freed, and trim the heap every 2 MiB. Thread-safe."""
     global _bytes  # noqa: PLW0603 - a process has one heap
     _bytes += size
     if _bytes >= _TRIM_BYTES:

@@ -1,4 +1,4 @@
-"""An answer that comes later, and once: await it, or be called back."""
+"""`Promise`: a result that arrives later. Await it, or register a callback."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ T = TypeVar("T")
 
 
 class Recipient(Protocol):
-    """The client that an answer is for. Large answers are only made when it has room for them."""
+    """The client that a response is for. Large responses are built only when it has room."""
 
     @property
     def is_gone(self) -> bool:
-        """The client has hung up."""
+        """Whether the client has disconnected."""
         ...
 
     @property
     def has_room(self) -> bool:
-        """Whether the answer can be sent now. False if the client is gone."""
+        """Whether the response can be sent now. False if the client has disconnected."""
         ...
 
     def when_room(self, resume: Callable[[], None]) -> None:
@@ -29,9 +29,9 @@ class Recipient(Protocol):
 
 
 class Promise(Generic[T]):
-    """Only the first `set` or `fail` counts.
+    """A future result or error. Only the first `set` or `fail` has an effect.
 
-    Thousands of calls wait at a time, so a callback costs no task and no event.
+    Thousands of calls wait at a time, so a callback needs neither a task nor an event.
     """
 
     __slots__ = ("_callback", "_error", "_event", "_value", "abandoned", "is_done", "recipient")
@@ -43,9 +43,9 @@ class Promise(Generic[T]):
         self._error: Exception | None = None
         self.is_done = False
         self.abandoned = False
-        """The task that awaited this was cancelled."""
+        """Whether a task that awaited this promise was cancelled."""
         self.recipient: Recipient | None = None
-        """`None` if there is always room."""
+        """The client that waits for the result, or None if there is always room for it."""
 
     @classmethod
     def done(cls, value: T) -> Promise[T]:
@@ -77,9 +77,9 @@ class Promise(Generic[T]):
         return self._error
 
     def result(self) -> T:
-        """The answer. Call it when `is_done`. Raises the error if it failed."""
-        # No frame on the error's traceback may lead back here: in that cycle all that the caller
-        # has at hand would wait for the collector.
+        """Return the value, or raise the error. The promise must be done."""
+        # No frame in the error's traceback may refer to this promise. That reference cycle would
+        # keep all of the caller's locals alive until the garbage collector runs.
         if self._error is not None:
             try:
                 raise self._error
@@ -95,14 +95,14 @@ class Promise(Generic[T]):
             self._callback = callback
 
     def follow(self, other: Promise[T]) -> None:
-        """Take over the answer of `other`, which is done."""
+        """Copy the result of `other`, which must be done."""
         if other._error is not None:
             self.fail(other._error)
         else:
             self.set(other.result())
 
     async def wait(self) -> T:
-        """Returns the answer, or raises the error."""
+        """Wait until the promise is done. Return its value, or raise its error."""
         if not self.is_done:
             if self._event is None:
                 self._event = trio.Event()

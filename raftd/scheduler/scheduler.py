@@ -1,28 +1,28 @@
-"""The one way to do something later.
+"""`Scheduler`: runs all of a node's callbacks, timers, threads and tasks.
 
     async with Scheduler().open() as scheduler: ...
 
 A node has one event loop, trio's, and in it one `Scheduler`. A turn is what happens between two
 waits. The loop wakes up because sockets have something to read, threads have left results, or a
-timer is due. All of that is handled, and then the calls that were given to `soon` are made. So what
-arrives together is handled together: a hundred commands become one batch in the log, one message to
-each follower and one write to the disk.
+timer is due. All of that is handled, and then the calls that were passed to `soon` are made. So
+events that arrive together are handled together: a hundred commands become one batch in the log,
+one message to each follower and one write to the disk.
 
 Why not a trio task for each of these? A node makes some 60 function calls for one command. A task,
 an event and a timeout would add half as much again. Tasks are right for whatever waits for several
 things in a row, or happens a few times a second: use `in_task`, and trio's own tools inside it.
 
     scheduler.soon(f)              at the end of this turn; once, however often it is asked for
-    scheduler.next(f)              in the next turn; the only verb that other threads may use
+    scheduler.next(f)              in the next turn; the only method that other threads may call
     scheduler.at(time, f)          at that time; returns a Timer, which can be cancelled
     scheduler.until(time)          the same for a task: returns a Promise to await
     scheduler.in_thread(f, *args)  f blocks: a thread runs it; returns a Promise of its result
     scheduler.in_task(f, *args)    f is async: a trio task runs it; returns a Promise of its result
     scheduler.readable(socket, f)  whenever the socket has something to read, until `forget(socket)`
-    scheduler.fail(error)          end the node
+    scheduler.fail(error)          stop the node with this error
 
-A call may not block, and cannot await. An exception that it raises ends the node: `open` raises it.
-Expected failures go into a `Promise`. After `open`, nothing is called any more, and no thread runs.
+A call must not block, and cannot await. If it raises an exception, the node stops: `open` raises
+it. Expected failures go into a `Promise`. After `open` exits, nothing is called and no thread runs.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ Call = Callable[[], object]
 Args = tuple[object, ...]
 Jobs = queue.SimpleQueue[Call | None]
 CANCELLED_TIMERS = 1000
-"""Cancelled timers stay in memory until there are so many, and more than others."""
+"""Cancelled timers are purged when the heap exceeds this size and has doubled since the last
+purge."""
 
 
 class Timer:
@@ -63,7 +64,7 @@ class Timer:
 
 
 class Done:
-    """What a thread has done. A call tells the promise."""
+    """Runs a function in a thread, and keeps its outcome. Calling it resolves the promise."""
 
     __slots__ = ("error", "promise", "value")
 
@@ -84,11 +85,11 @@ class Done:
 
 
 class Scheduler:
-    """One for each node."""
+    """The scheduler of one node. The module's docstring lists its methods."""
 
     def __init__(self) -> None:
         self._is_over = False
-        """No turns are taken any more."""
+        """Whether the scheduler has stopped taking turns, because it has failed or is closed."""
         self._is_closed = False
         self._in_turn = False
         self._turn_began = 0.0
@@ -110,7 +111,7 @@ class Scheduler:
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[Self]:
-        """At the end its tasks are cancelled, and its threads finish what they do."""
+        """Run the scheduler. On exit, cancel its tasks, and wait for its threads to finish."""
         try:
             async with trio.open_nursery() as loops:
                 for each in (self._take_results, self._read_sockets, self._keep_time):
@@ -127,7 +128,7 @@ class Scheduler:
 
     @property
     def now(self) -> float:
-        """trio's time, in a turn that of its beginning: thousands of calls may ask in one turn."""
+        """trio's time. During a turn it is the start of that turn, which is cheaper to read."""
         return self._turn_began if self._in_turn else trio.current_time()
 
     def soon(self, call: Call) -> None:
@@ -163,7 +164,8 @@ class Scheduler:
         *args: object,
         failures: tuple[type[Exception], ...] = (),
     ) -> Promise[T]:
-        """The promise fails with `failures`; any other exception ends the node."""
+        """Run `function` in a task, and return a promise of its result. Exceptions in `failures`
+        fail the promise; any other exception stops the node."""
         promise: Promise[T] = Promise()
 
         async def task() -> None:
@@ -186,8 +188,11 @@ class Scheduler:
         return reached
 
     def in_thread(self, function: Callable[..., T], *args: object) -> Promise[T]:
-        """The function is always run to its end, and a task that awaits it waits for that even when
-        it is cancelled: a write to the disk is never abandoned."""
+        """Run `function` in a thread, and return a promise of its result.
+
+        The function always runs to completion, and a task that awaits it waits for that even if it
+        is cancelled. So a write to the disk is never abandoned.
+        """
         promise: Promise[T] = Work()
         jobs = self._idle.pop() if self._idle else self._new_thread()
 
@@ -205,8 +210,8 @@ class Scheduler:
     # ---- the event loop's part
 
     async def _take_results(self) -> None:
-        """It goes on until all tasks have ended: they wait for their threads, even when they are
-        cancelled."""
+        """Run the calls passed to `next`. This continues until all tasks have exited, because they
+        wait for their threads even when they are cancelled."""
         with self._results_scope:
             while True:
                 await trio.lowlevel.wait_readable(self._wake)
@@ -224,15 +229,15 @@ class Scheduler:
             self._take_turn(calls)
 
     async def _read_sockets(self) -> None:
-        """A wait of its own: with one wait for both, reads came in smaller batches and cost
-        more."""
+        """Run the callbacks of readable sockets. This is a separate task: when it shared one wait
+        with `_take_results`, reads came in smaller batches and cost more."""
         while not self._is_over:
             await trio.lowlevel.wait_readable(self._epoll)
             ready = self._epoll.poll(0)
             self._take_turn(self._readers.get(descriptor, bool) for descriptor, _ in ready)
 
     async def _keep_time(self) -> None:
-        """One task for all timers."""
+        """Run all timers when they are due."""
         while not self._is_over:
             self._earlier_timer = trio.Event()
             with trio.move_on_at(self._next_time()):
@@ -240,13 +245,13 @@ class Scheduler:
             self._call_timers()
 
     def _next_time(self) -> float:
-        """When the next timer is due."""
+        """Return when the next timer is due."""
         while self._timers and self._timers[0][2].expire is bool:
             heapq.heappop(self._timers)  # cancelled: most are
         return self._timers[0][0] if self._timers else math.inf
 
     def _call_timers(self) -> None:
-        """Call those that are due."""
+        """Call the timers that are due."""
         now = trio.current_time()
         due: list[Timer] = []
         while self._timers and self._timers[0][0] <= now:
@@ -301,7 +306,7 @@ class Scheduler:
 
 
 def release_tasks(calls: Iterable[Call]) -> None:
-    """The node is ending: tasks hear of their threads, and nothing else is called."""
+    """Deliver the results of threads to waiting tasks during shutdown, and skip all other calls."""
     for call in calls:
         if isinstance(call, Done):
             call.promise.when_done(lambda _: None)

@@ -1,4 +1,4 @@
-"""Ends calls whose time is over: one look at all of them now and then.
+"""`Sweep`: times out waiting calls with one periodic check of all of them.
 
 A timer for each call would cost more than a tenth of the call.
 """
@@ -12,11 +12,11 @@ import trio
 from raftd.scheduler.scheduler import Scheduler
 
 INTERVAL = 0.05
-"""Seconds between two looks. A call may end so much later than it should."""
+"""Seconds between two checks. A call may time out this much too late."""
 
 
 class Sweep:
-    """`look(now)` ends the calls whose time is over, and returns whether others still wait."""
+    """Calls `look(now)` periodically. It fails overdue calls, and returns whether any remain."""
 
     def __init__(self, scheduler: Scheduler, look: Callable[[float], bool]) -> None:
         self._scheduler = scheduler
@@ -24,7 +24,7 @@ class Sweep:
         self._is_due = False
 
     def watch(self) -> None:
-        """A call has begun to wait."""
+        """Schedule a check, unless one is pending. Call this whenever a call starts to wait."""
         if not self._is_due:
             self._is_due = True
             self._scheduler.at(trio.current_time() + INTERVAL, self._sweep)

@@ -1,4 +1,4 @@
-"""Decides whose turn it is: users take turns, then a user's processes, then their connections."""
+"""`Turns`: round-robin scheduling among users, then their processes, then their connections."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Turns(Generic[T]):
         return processes is not None and connection in processes.get(pid, ())
 
     def add(self, connection: T) -> bool:
-        """Returns False if it waits already. Then nothing changes."""
+        """Queue `connection`. Return False, and change nothing, if it is already queued."""
         uid, pid = connection.owner
         processes = self._users.setdefault(uid, OrderedDict())
         connections = processes.setdefault(pid, OrderedDict())

@@ -1,13 +1,14 @@
 """The table with the results of commands whose clients may still wait: `keep` and `find`.
 
-A node answers its clients when it applies their commands. If it was cut off, it may get a snapshot
-instead of these entries. So every node keeps the results in its state, and snapshots have them. If
-a client still waits and the snapshot has no result for it, its command is not in the snapshot.
+A node responds to its clients when it applies their commands. After a partition, it may get a
+snapshot instead of these entries. So every node keeps the results in its state, and snapshots
+include them. If a client still waits and the snapshot has no result for it, its command is not in
+the snapshot.
 
-The ids of a node's commands grow along the log, until it is restarted. Each command names the
-oldest one that still waited when it was made. Only results from that one on are kept, and a node
-limits how many bytes of commands that may be (raftd.node.requests.writes). Results from before a
-restart are deleted with the node's next command, and all when the member is removed.
+The ids of a node's commands increase along the log, until the node restarts. Each command names
+the oldest one that was still pending when it was created. Only results from that one on are kept,
+and a node limits how many bytes of commands that may be (raftd.node.requests.writes). Results from
+before a restart are deleted with the node's next command, and all when the member is removed.
 
 A row has the results for one node from one batch, as a msgpack map by their ids, because a row for
 each command would make writes slower. Nodes apply the log in different batches, so their rows

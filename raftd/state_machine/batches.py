@@ -1,9 +1,9 @@
 """Applies batches of entries on the writing connection, several in one transaction: `Batches`.
 
 The log makes a write durable, so SQLite's COMMIT can wait until `flush`. Only the writing
-connection sees the batches before that. After an error or an interrupt, SQLite undoes them all,
-although their clients have their answers. So their entries stay here, and are applied again before
-the connection is used next. As far as they fit into SQLite's cache, this needs no disk space.
+connection sees the batches before that. After an error or an interrupt, SQLite rolls them all back,
+although their clients already have responses. So their entries stay here, and are applied again
+before the connection is used next. If they fit into SQLite's cache, this needs no disk space.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftd.state_machine.tables import Tables
 
 MAX_BYTES = 4 << 20
 MAX_WORK = 0.025
-"""Seconds that it took to apply the unflushed entries. The event loop may have to repeat that."""
+"""The most seconds of work that may stay unflushed. The event loop may have to repeat that work."""
 _ADVANCE = "UPDATE position SET last_applied_index = ?, last_applied_term = ?, context = ?"
 
 MakeContext = Callable[[Sequence[bytes]], bytes]
@@ -39,7 +39,7 @@ class Batches:
         self._level = 0
         """The feature level of the last batch since the file was opened."""
         self.logged_bytes = 0
-        """About how much SQLite's write-ahead log has grown, at most."""
+        """An upper estimate of the bytes written to SQLite's write-ahead log so far."""
         self.lock = threading.RLock()
         """Guards the connection while there are unflushed entries."""
         self.unflushed: list[Committed] = []
@@ -48,8 +48,11 @@ class Batches:
         self._bytes_before = 0
 
     def apply(self, batch: Sequence[Committed], context: MakeContext | None) -> list[bytes]:
-        """Only the event loop's short batches wait for `flush`. Others get a transaction of their
-        own, without the lock, so that no reader waits for a slow command."""
+        """Apply a batch, and return its results.
+
+        Only the event loop's short batches wait for `flush`. Others get a transaction of their
+        own, without the lock, so that no reader waits for a slow command.
+        """
         level, last = batch[0].feature_level, batch[-1]
         if level == self._level and is_paced():
             return self._add(batch, context)
@@ -101,7 +104,7 @@ class Batches:
         return [b"" if entry.body is None else apply(cursor, entry) for entry in batch]
 
     def query(self, query: bytes) -> bytes:
-        """Answer from the newest state, with the unflushed entries."""
+        """Run `query` on the newest state, including the unflushed entries."""
         with self.lock:
             if self.unflushed and not self._connection.in_transaction:
                 self._redo()
@@ -117,7 +120,7 @@ class Batches:
             raise
 
     def flush(self) -> None:
-        """Let other connections see all that was applied."""
+        """Commit the unflushed entries, so that other connections see them."""
         if not self.unflushed:
             return
         with self.lock:
@@ -137,7 +140,8 @@ class Batches:
             database.position(self._connection)
 
     def keep(self, context: bytes) -> None:
-        """Store `context`. This writes even if it is the same, for which SQLite needs a change."""
+        """Store `context`. Always write to the file: the term is changed and changed back, because
+        SQLite skips an update that changes nothing."""
         self.flush()
         with self._transaction as cursor:
             for term in (self.term + 1, self.term):
@@ -145,7 +149,7 @@ class Batches:
         self.context = context
 
     def close(self) -> None:
-        """Drops what was not flushed."""
+        """Close the connection, and drop the unflushed entries."""
         with self.lock:
             self.unflushed = []
             self._connection.close()

@@ -21,10 +21,9 @@ def content_hash(connection: sqlite3.Connection, tables: Iterable[str]) -> int:
 
 
 def _texts(connection: sqlite3.Connection, table: str) -> Iterator[str]:
-    """The rows in the order of the primary key, many in each text.
+    """Yield the rows as text, in the order of the primary key, many rows at a time.
 
-    SQLite joins the rows. If Python did, this thread would have to wait for the interpreter for
-    each of them.
+    SQLite joins the rows. If Python did, this thread would have to wait for the GIL for each row.
     """
     columns = connection.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()
     if not columns:

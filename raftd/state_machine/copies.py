@@ -20,8 +20,8 @@ _SYNC_BYTES = 16 << 20
 
 
 def verify(path: Path, tables: Tables, name: Path | None = None) -> int:
-    """Read all of the file at `path`, which messages call `name`. Returns the index of the last
-    entry applied. Raises Damaged, NotSupported."""
+    """Check the whole file at `path`, which error messages call `name`. Return the index of the
+    last entry applied. Raises Damaged, NotSupported."""
     with (
         OSErrors(path),
         faults_are_damage(),
@@ -48,8 +48,8 @@ def copy(source: Path, target: Path, tables: Tables) -> None:
 
 
 def convert(path: Path, tables: Tables) -> None:
-    """If the verified file at `path` has a state of the first release, replace it by one in today's
-    format. The caller syncs it."""
+    """Convert the verified file at `path` to the current format, if it has a state of the first
+    release. The caller syncs it."""
     if database.format_of(path, tables) != formats.FIRST_RELEASE:
         return
     converted = path.with_name(f"{path.name}.tmp")
@@ -75,7 +75,7 @@ def _convert(source: Path, target: Path, tables: Tables) -> None:
 
 
 class Watch:
-    """Syncs a snapshot bit by bit while SQLite writes it, and says whether to stop.
+    """A progress handler that syncs a snapshot while SQLite writes it, and returns whether to stop.
 
     A sync of a gigabyte at the end would delay the log on the same disk. If a sync fails, the
     snapshot stops, because a later fsync would not report it.

@@ -4,7 +4,7 @@
 quick_check finds no fault, and the table `position` has its one row:
 index and term of the last entry applied, written in the same transaction as what that entry did; a
 few bytes of context (raftd.state_machine.state_hash); and `began_at`, the index at which the log of
-this cluster began. That is 1, or a much higher index if the cluster was made from the data of an
+this cluster began. That is 1, or a much higher index if the cluster was created from the data of an
 older one (`begin_at`).
 
 SQLite writes each transaction to its write-ahead log, `kv.db-wal`, without waiting for the disk. A
@@ -44,7 +44,7 @@ PAGE_BYTES = 2048
 _WAL_LIMIT = 64 << 20
 _CACHE_KIB = 8 << 10
 _PATIENCE = 0.1
-"""Seconds for which another process may keep the database locked: the event loop may wait here."""
+"""Seconds to wait for another process's lock. It is short because the event loop may block here."""
 
 # Python's sqlite3 looks for an adapter for each value that is bytes. If there is none, it makes an
 # exception and drops it, which takes a tenth of the time of a put.
@@ -59,10 +59,10 @@ def connect(
     patience: float = 5.0,
     durable: bool = False,
 ) -> sqlite3.Connection:
-    """A connection without implicit transactions that any one thread at a time may use.
+    """Open a connection without implicit transactions, for use by one thread at a time.
 
-    `mode` is SQLite's: ro, rw, or rwc to create the file. With `immutable` no log is looked at.
-    `patience`: seconds to wait while another process has it locked. Only a `durable` one syncs.
+    `mode` is SQLite's: ro, rw, or rwc to create the file. `immutable` ignores the write-ahead log.
+    `patience` is the seconds to wait for another process's lock. Only a `durable` connection syncs.
     """
     uri = f"{path.absolute().as_uri()}?mode={mode}{'&immutable=1' if immutable else ''}"
     connection = sqlite3.connect(
@@ -77,7 +77,7 @@ def connect(
 
 
 def open_writer(path: Path, tables: Tables, *, durable: bool = True) -> sqlite3.Connection:
-    """Open the database at `path`. If it does not exist, or is damaged, create it.
+    """Open the database at `path`. If it does not exist, or is corrupt, create an empty one.
 
     This reads only its first and last pages: `check` reads all. With `durable`, it survives a crash
     of the machine, and the caller has to call `checkpoint` now and then. Raises OSError if the file
@@ -108,7 +108,7 @@ def rename(database: Path, path: Path) -> None:
 
 
 def _remove_others(path: Path) -> None:
-    """Remove what is not a regular file. To open a FIFO, for example, could take forever."""
+    """Remove database files that are not regular files. Opening a FIFO could block forever."""
     for file in files(path):
         if file.exists() and not file.is_file():
             try:
@@ -119,13 +119,13 @@ def _remove_others(path: Path) -> None:
 
 
 def has_log(path: Path) -> bool:
-    """Does the file at `path` have a write-ahead log or journal?"""
+    """Return whether the file at `path` has a write-ahead log or a journal."""
     return any(path.with_name(path.name + suffix).exists() for suffix in ("-wal", "-journal"))
 
 
 def format_of(path: Path, tables: Tables) -> int | None:
-    """The format of the state at `path`, or None if SQLite cannot read one there. This does not
-    change the state or its write-ahead log. Raises NotSupported."""
+    """Return the format of the state at `path`, or None if SQLite cannot read one there. This does
+    not change the state or its write-ahead log. Raises NotSupported."""
     if not all(file.is_file() for file in files(path) if file == path or file.exists()):
         return None
     try:
@@ -154,13 +154,13 @@ def checkpoint(path: Path) -> None:
 
 
 def check(connection: sqlite3.Connection) -> None:
-    """Read all of the database. Raises Damaged, sqlite3.Error."""
+    """Check the integrity of the whole database. Raises Damaged, sqlite3.Error."""
     if (fault := _pragma(connection, "quick_check(1)")) != "ok":
         raise Damaged(f"SQLite reports damage: {fault}")
 
 
 def position(connection: sqlite3.Connection) -> tuple[int, int]:
-    """Index and term of the last entry applied. Raises Damaged if that is missing."""
+    """Return the index and term of the last entry applied. Raises Damaged if they are missing."""
     row = connection.execute(
         "SELECT last_applied_index, last_applied_term FROM position"
     ).fetchone()
@@ -170,15 +170,15 @@ def position(connection: sqlite3.Connection) -> tuple[int, int]:
 
 
 def began_at(connection: sqlite3.Connection) -> int:
-    """The index at which the log of this cluster began."""
+    """Return the index at which the log of this cluster began."""
     return int(connection.execute("SELECT began_at FROM position").fetchone()[0])
 
 
 def begin_at(path: Path, index: int, prepare: Callable[[sqlite3.Cursor, int], object]) -> None:
-    """Make the copied state at `path` the beginning of a new cluster, whose log begins at `index`.
+    """Turn the copied state at `path` into the initial state of a cluster that begins at `index`.
 
-    `prepare` is called with a cursor and `index`, and changes what must not be the same there. The
-    file has no write-ahead log, neither before nor afterwards. The caller syncs it.
+    `prepare` is called with a cursor and `index`, and changes what must differ in the new cluster.
+    The file has no write-ahead log, neither before nor afterwards. The caller syncs it.
     """
     with OSErrors(path), contextlib.closing(connect(path)) as connection:
         _pragma(connection, "journal_mode = MEMORY")
@@ -190,15 +190,15 @@ def begin_at(path: Path, index: int, prepare: Callable[[sqlite3.Cursor, int], ob
 
 
 def context(connection: sqlite3.Connection) -> bytes:
-    """The context that is stored with the state; empty if there is none."""
+    """Return the context that is stored with the state, or b"" if there is none."""
     return bytes(connection.execute("SELECT context FROM position").fetchone()[0])
 
 
 class Syncing:
     """Syncs the database at `path` and its write-ahead log, which must exist.
 
-    It has descriptors of its own: the kernel tells each open one once that a write has failed. They
-    are closed after SQLite's, as closing one would take away the locks that SQLite has (fcntl(2)).
+    It has its own file descriptors, because the kernel reports a failed write once to each open
+    file. They are closed after SQLite's, since closing one would release SQLite's locks (fcntl(2)).
     """
 
     def __init__(self, path: Path) -> None:
@@ -212,7 +212,7 @@ class Syncing:
             raise in_words(error, path) from error
 
     def sync(self) -> None:
-        """Everything that was committed before is durable afterwards. Raises StateLost."""
+        """Make all earlier commits durable. Raises StateLost."""
         try:
             for handle in reversed(self._handles):
                 os.fsync(handle)
@@ -225,7 +225,7 @@ class Syncing:
 
 
 class Transaction:
-    """A context: all or nothing. `kind` is IMMEDIATE to write, DEFERRED to read one state."""
+    """A transaction as a context manager. `kind` is IMMEDIATE to write, or DEFERRED to read."""
 
     __slots__ = ("_begin", "_connection", "_cursor")
 
@@ -254,7 +254,7 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
     with faults_are_damage():
         connection = connect(path, patience=_PATIENCE, durable=durable)
         try:
-            # Bring what stands in the write-ahead log into the file.
+            # Copy the contents of the write-ahead log into the file.
             _pragma(connection, "wal_checkpoint(TRUNCATE)")
             check_ends(connection, path, formats.identify(connection, path, tables))
             _tune(connection, durable)
@@ -266,7 +266,7 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
 
 def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None:
     """Check the size of the file, and the position that it states. Raises Damaged."""
-    # SQLite itself reads zeros where a last page is cut short.
+    # SQLite itself reads zeros from a truncated last page.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
     if (size := path.stat().st_size) != int(pages or 0) * int(page_size or 0):
         raise Damaged(f"it has {size} bytes, which are not {pages} pages of {page_size}")
@@ -294,7 +294,7 @@ def _tune(connection: sqlite3.Connection, durable: bool) -> None:
     _pragma(connection, "journal_mode = WAL")
     if durable:
         _pragma(connection, "wal_autocheckpoint = 0")
-    # A snapshot that takes long lets the write-ahead log grow; give the room back afterwards.
+    # A slow snapshot lets the write-ahead log grow; release that space afterwards.
     _pragma(connection, f"journal_size_limit = {_WAL_LIMIT}")
     # Debian's SQLite would write zeros over all free pages, and so each large value twice.
     _pragma(connection, "secure_delete = FAST")

@@ -1,4 +1,4 @@
-"""Why a SQLite file does not do what it was asked: as an OSError, or as damage to the file."""
+"""Translates SQLite's errors into OSErrors or into `Damaged`, and deletes and syncs its files."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from raftd.open_files import OUT_OF_FILES, patiently
 from raftd.state_machine.state_machine import StateLost
 
 _NO_DAMAGE = {
-    # What is wrong then is not in the file, and another file would fare no better.
+    # These are not caused by the file's contents, so rebuilding the file would not help.
     *(sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_FULL),
     *(sqlite3.SQLITE_NOMEM, sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_AUTH),
 }
 _WRITING = {
-    # SQLITE_IOERR, of something that could not be written.
+    # The kinds of SQLITE_IOERR that mean a failed write.
     *(sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_TRUNCATE),
     *(sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.SQLITE_IOERR_SHMMAP),
 }
@@ -37,18 +37,18 @@ _PROBE_BYTES = 256 << 10
 
 
 class StateError(OSError):
-    """An OSError whose text is for people: what is wrong, and with which file."""
+    """An OSError with a readable message that gives the problem and the file."""
 
     def __str__(self) -> str:
         return f"{self.strerror}: {self.filename}"
 
 
 class Damaged(ValueError):
-    """The file is no database of this store; the message says what is wrong with it."""
+    """The file is corrupt, or is not a state of raftd. The message gives the details."""
 
 
 def files(path: Path) -> list[Path]:
-    """All that one database may consist of."""
+    """Return the paths of all files that the database at `path` may consist of."""
     return [path.with_name(path.name + suffix) for suffix in ("", "-wal", "-shm", "-journal")]
 
 
@@ -63,7 +63,7 @@ def remove(path: Path) -> None:
 
 
 def sync(path: Path) -> None:
-    """Make a file durable, or what was created, renamed and deleted in a directory."""
+    """Sync a file, or the creations, renames and deletions in a directory."""
     handle = patiently(os.open, path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(handle)
@@ -72,7 +72,7 @@ def sync(path: Path) -> None:
 
 
 def give_up(path: Path, reason: str, number: int) -> StateLost:
-    """Delete the database at `path`, which must not be used again; what to raise."""
+    """Delete the database at `path`, which must not be used again. Return the error to raise."""
     with contextlib.suppress(OSError):
         remove(path)
     return StateLost(
@@ -83,11 +83,13 @@ def give_up(path: Path, reason: str, number: int) -> StateLost:
 
 
 class OSErrors:
-    """A context in which what SQLite reports as failed is a StateError, with the errno that SQLite
-    does not pass on as far as that can be found out: ENOSPC or EDQUOT for a full disk, EBUSY when
-    another process has the database locked, EMFILE for too many open files, else EIO. If the file
-    is damaged, or could not be synced, it is deleted, and StateLost raised. `source`: what is
-    read, if that is another database."""
+    """A context manager that converts SQLite's errors to StateError.
+
+    SQLite does not report the errno, so it is determined as far as possible: ENOSPC or EDQUOT for a
+    full disk, EBUSY if another process has locked the database, EMFILE for too many open files, or
+    else EIO. If the file is corrupt or could not be synced, it is deleted, and StateLost is raised.
+    `source` is the database that is being read, if that is not the one at `path`.
+    """
 
     __slots__ = ("_path", "_source")
 
@@ -122,7 +124,7 @@ def _explained(error: sqlite3.Error, path: Path) -> StateError:
 
 
 def _why_not_written(path: Path) -> int:
-    """Of a file like it, in the same place: a quota is not to be seen in what is free."""
+    """Return the errno of a test write next to `path`. Free space would not reveal a quota."""
     try:
         with tempfile.TemporaryFile(dir=path.parent) as probe:
             probe.write(bytes(_PROBE_BYTES))
@@ -135,7 +137,10 @@ def _why_not_written(path: Path) -> int:
 
 
 def _why_not_opened(path: Path) -> tuple[int, Path]:
-    """And which file. None of them is opened: to close it would take away SQLite's locks on it."""
+    """Return why the database cannot be opened, as an errno, and the file that causes it.
+
+    No file is opened, because closing it would release SQLite's locks on it.
+    """
     file = path.parent
     try:
         os.close(os.open(file, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
@@ -148,12 +153,12 @@ def _why_not_opened(path: Path) -> tuple[int, Path]:
                 return errno.EACCES, file
     except OSError as error:
         return error.errno or errno.EIO, file
-    return errno.EMFILE, path  # the file can be opened now, and only a lack of files passes so soon
+    return errno.EMFILE, path  # accessible now, and only a lack of descriptors is that transient
 
 
 @contextlib.contextmanager
 def faults_are_damage() -> Iterator[None]:
-    """What SQLite finds wrong is the file's fault, unless it could not read or write at all."""
+    """Convert SQLite's errors to Damaged, unless it could not access or write the file at all."""
     try:
         yield
     except sqlite3.Error as error:
@@ -177,7 +182,7 @@ def _words(number: int) -> str:
 
 
 def _code(error: sqlite3.Error) -> int:
-    """SQLite's primary result code: the low byte of the extended one."""
+    """Return SQLite's primary result code, which is the low byte of the extended one."""
     return _extended_code(error) & 0xFF
 
 

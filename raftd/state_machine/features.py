@@ -1,18 +1,18 @@
-"""What the cluster as a whole can do: the feature level, raised by an entry in the log.
+"""The feature level: what all members of the cluster support. An entry in the log raises it.
 
-    0   what the first version could
-    1   checks: the state's hash stands in the log from time to time (state_hash.py)
+    0   the features of the first version
+    1   checks: the log periodically contains the hash of the state (state_hash.py)
     2   everything that release 0.2.0 adds to the log and to the state
     3   everything that release 0.3.0 adds to them, and to the messages between nodes
     4   everything that release 0.4.0 adds to them: direct leases, and the check of a remote
         client's entry
 
-A node that supports a level supports all below it. Once every member has said what it supports, the
-leader proposes a FEATURES entry with the highest common level. The level holds from this entry on.
-An older raftd refuses the entry, and the data directory (raftd.storage.directory).
+A node that supports a level supports all below it. Once every member has reported what it supports,
+the leader proposes a FEATURES entry with the highest common level. The level applies from this
+entry on. An older raftd refuses the entry, and the data directory (raftd.storage.directory).
 
-All nodes must get the same state and the same results from an entry, also while they are upgraded
-one by one. So whatever would be different on an older raftd waits for a new level:
+All nodes must get the same state and the same results from an entry, even during a rolling upgrade.
+So anything that an older raftd would do differently waits for a new level:
 
 * A new command names its level (`feature_level` in kv/commands.py). A node refuses it until it has
   applied the FEATURES entry with that level: see `refusal`. This holds for commands that it would
@@ -30,14 +30,11 @@ RELEASE_0_3 = 3
 RELEASE_0_4 = 4
 SUPPORTED = RELEASE_0_4
 FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0", RELEASE_0_3: "0.3.0", RELEASE_0_4: "0.4.0"}
-"""For each level the first raftd that supports it."""
+"""The first version of raftd that supports each level."""
 
 
 def refusal(needed: int, reached: int) -> str | None:
-    """Why a command that needs a level cannot be used while the cluster has reached another.
-
-    None: it can be used.
-    """
+    """Return why a command that needs level `needed` cannot be used at level `reached`, or None."""
     if needed <= reached:
         return None
     return (
@@ -47,17 +44,18 @@ def refusal(needed: int, reached: int) -> str | None:
 
 
 def encode(level: int) -> bytes:
-    """The payload of a FEATURES entry."""
+    """Return the payload of a FEATURES entry."""
     return bytes([level])
 
 
 class NotSupported(Exception):
-    """The cluster uses more than this raftd can. That is no damage: the node ends, and neither
-    skips nor deletes anything."""
+    """The data needs another version of raftd. It is not corrupt: the node exits, and neither skips
+    nor deletes anything."""
 
 
 def unknown_command(index: int, data: bytes) -> NotSupported:
-    """Shows only the first bytes, which say what kind of command it is; others may be secret."""
+    """Return the error for an unknown command. It shows only the first bytes, which identify the
+    kind of command, because the others may be secret."""
     return NotSupported(
         f"entry {index} has a command in an unknown format ({len(data)} bytes, beginning with"
         f" 0x{data[:2].hex()}). It was not applied; use the version of raftd that wrote it"
@@ -65,7 +63,7 @@ def unknown_command(index: int, data: bytes) -> NotSupported:
 
 
 def decode(payload: bytes) -> int:
-    """Raises NotSupported for a level that this raftd does not support."""
+    """Return the level in a FEATURES entry. Raises NotSupported if this raftd lacks that level."""
     if len(payload) != 1:
         raise NotSupported("an entry about features makes no sense to this raftd")
     if payload[0] > SUPPORTED:

@@ -1,4 +1,4 @@
-"""The formats of a state: `identify` says which one a file has, `upgrade` moves it to a later one.
+"""The formats of a state: `identify` detects that of a file, and `upgrade` moves it to a later one.
 
 The number of a format is SQLite's user_version.
 
@@ -36,17 +36,17 @@ Database = sqlite3.Connection | sqlite3.Cursor
 
 
 def at_level(level: int) -> int:
-    """The format of a state at this feature level."""
+    """Return the format of a state at this feature level."""
     return INITIAL if level <= features.CHECKS else level + 1
 
 
 def has_level(database: Database, level: int) -> bool:
-    """Whether the state has the tables of this feature level."""
+    """Return whether the state has the tables of this feature level."""
     return _number(database) >= at_level(level)
 
 
 def create(database: Database, tables: Tables) -> None:
-    """Make an empty database an empty state."""
+    """Create the tables of an empty state in an empty database."""
     database.execute(f"PRAGMA application_id = {APPLICATION_ID}")
     database.execute(f"PRAGMA user_version = {INITIAL}")
     for statement in (*_OWN_TABLES.values(), *tables.schema.values()):
@@ -55,7 +55,7 @@ def create(database: Database, tables: Tables) -> None:
 
 
 def upgrade(database: Database, tables: Tables, level: int) -> None:
-    """Bring the state to the format of `level`, unless it has that, in the caller's transaction."""
+    """Upgrade the state to the format of `level`, if necessary, in the caller's transaction."""
     for step in range(features.RELEASE_0_2, level + 1):
         if not has_level(database, step):
             for statement in tables.upgrades.get(step, ()):
@@ -64,7 +64,7 @@ def upgrade(database: Database, tables: Tables, level: int) -> None:
 
 
 def hashed_tables(database: Database, tables: Tables) -> list[str]:
-    """The tables and indexes that nodes compare. The hash depends on their order."""
+    """Return the tables and indexes that nodes compare. The hash depends on their order."""
     later = _schema(database).keys() - _OWN_TABLES.keys() - tables.schema.keys()
     return [*tables.schema, *sorted(later)]
 
@@ -107,7 +107,7 @@ def _schema_of_first_release(number: int) -> dict[str, str] | None:
 
 
 def _schema(database: Database) -> dict[str, str]:
-    """Without the statistics that an administrator's ANALYZE leaves behind."""
+    """Return the schema, without the statistics tables that a manual ANALYZE leaves behind."""
     query = "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_stat[0-9]'"
     return dict(database.execute(query).fetchall())
 

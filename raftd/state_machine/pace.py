@@ -1,7 +1,7 @@
-"""Keeps the event loop from applying entries for too long: `Pace.apply`.
+"""`Pace.apply`: keeps the event loop from applying entries for too long.
 
-What a command costs depends on the state, so nobody knows it in advance. SQLite is interrupted when
-the time is over, and the transaction is undone. The node then tries fewer entries at a time, and
+The cost of a command depends on the state, so it is not known in advance. SQLite is interrupted at
+the time limit, and the transaction is rolled back. The node then tries fewer entries at a time, and
 leaves a single slow one to a thread. Results do not depend on any of this.
 """
 
@@ -20,9 +20,9 @@ from raftd.state_machine.state_machine import StateMachine
 T = TypeVar("T")
 
 LIMIT = 0.04
-"""Seconds of CPU time. To commit or undo the work takes less than that again."""
+"""Seconds of CPU time. Committing or rolling back the work takes less than that again."""
 _STEPS = 500
-"""Of SQLite, between two looks at the time."""
+"""SQLite's virtual machine steps between two checks of the time."""
 _ALL = 1 << 16
 _deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 
@@ -36,10 +36,10 @@ class Pace:
         self._machine = machine
         self._most = _ALL
         self.slow_index = 0
-        """This entry alone takes too long."""
+        """The index of an entry that takes too long even on its own."""
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
-        """Like `apply_entries`, but it applies none if they take too long."""
+        """Apply entries like `apply_entries`, but apply none if they take too long."""
         if entries[0].index == self.slow_index:
             return []
         entries = entries[: self._most]
@@ -60,12 +60,12 @@ class Pace:
 
 
 def is_paced() -> bool:
-    """Whether the caller runs within `Pace.apply`."""
+    """Return whether the caller runs within `Pace.apply`."""
     return _deadline.get() is not None
 
 
 def in_time(connection: sqlite3.Connection, work: Callable[..., T], *args: object) -> T:
-    """Do `work`. Within `Pace.apply`, an exception ends it when the time is over."""
+    """Call `work`. Within `Pace.apply`, abort it with an exception at the time limit."""
     deadline = _deadline.get()
     if deadline is None:
         return work(*args)

@@ -1,4 +1,4 @@
-"""Connections for readers: any number of threads at once, none while the file is exchanged."""
+"""`Readers`: a pool of read-only connections, which is paused while the file is replaced."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Readers:
 
     @contextlib.contextmanager
     def connection(self) -> Iterator[sqlite3.Connection]:
-        """One connection for one read; waits while readers are paused."""
+        """Lend a connection for one read. Wait first if readers are paused."""
         with self._changed:
             self._changed.wait_for(lambda: not self._paused)
             if self._closed:
@@ -50,7 +50,7 @@ class Readers:
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:
-        """Inside, no connection is open; new readers wait."""
+        """Wait for running reads, close all connections, and block new reads until exit."""
         with self._changed:
             self._paused = True
             self._changed.wait_for(lambda: not self._in_use)
@@ -63,7 +63,7 @@ class Readers:
                 self._changed.notify_all()
 
     def close(self) -> None:
-        """Let running reads end, refuse new ones."""
+        """Wait for running reads to finish, and reject new ones."""
         with self._changed:
             self._closed = True
             self._changed.wait_for(lambda: not self._in_use)

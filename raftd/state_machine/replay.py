@@ -1,4 +1,4 @@
-"""From log entries to a state machine's state, outside of a running node as well as in it."""
+"""Applies log entries to a state machine, both in a running node and in offline commands."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ ID_IN_RECORD = slice(_ID_START, _ID_START + ID_BYTES)
 """Where the record of a COMMAND entry has the command's id. Before it, msgpack has one byte for the
 command and two for the id."""
 Read = Callable[[int, int, int], list[Entry]]
-"""Entries from the first index, at most to the last, at most so many bytes, but at least one."""
+"""Takes a first index, a last index and a limit in bytes. Returns at least the first entry."""
 
 
 def committed(entry: Entry, feature_level: int) -> Committed:
-    """The entry as a state machine sees it. Raises features.NotSupported."""
+    """Convert `entry` to the form that a state machine applies. Raises features.NotSupported."""
     index, term, time_ms = entry.index, entry.term, record.time_ms(entry)
     if entry.type is _COMMAND:
         try:
@@ -48,7 +48,8 @@ def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes
     """Apply the first entries, up to the next one that has to begin a step (`state_hash.together`),
     and return a result for each of them.
 
-    Diverged, features.NotSupported: nothing was done. Also raises what `StateMachine.apply` does.
+    If it raises Diverged or features.NotSupported, nothing was applied. It also raises the errors
+    of `StateMachine.apply`.
     """
     count = state_hash.together(entries)
     if count < len(entries):
@@ -65,8 +66,8 @@ def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes
 
 
 def _with_small_results(entries: Sequence[Entry]) -> Sequence[Entry]:
-    """The result of a command of the first release can contain a whole value, so only a few of them
-    are applied in one step. They are msgpack arrays of three."""
+    """Shorten a batch that has commands of the first release, which are msgpack arrays of three.
+    The result of such a command can contain a whole value, so few are applied in one step."""
     for number, entry in enumerate(entries):
         if entry.record.startswith(b"\x93", record.HEADER_SIZE):
             return entries[: number + _LARGE_RESULTS]
@@ -74,7 +75,7 @@ def _with_small_results(entries: Sequence[Entry]) -> Sequence[Entry]:
 
 
 def is_known(machine: StateMachine, payload: bytes) -> bool:
-    """May a COMMAND entry with this payload enter the log?"""
+    """Return whether a COMMAND entry with this payload may be appended to the log."""
     try:
         return machine.knows(decode_command(payload).body)
     except (ValueError, RecursionError):
@@ -90,7 +91,8 @@ def _of_first_release(entry: Entry, feature_level: int) -> Committed:
 
 
 def describe(entry: Entry, in_words: Callable[[bytes], str]) -> tuple[Committed | None, str]:
-    """A COMMAND entry of any release, and what it does. `in_words` describes today's commands."""
+    """Decode a COMMAND entry of any release, and return it with its description. `in_words`
+    describes commands in the current format."""
     try:
         command = committed(entry, 0)
     except features.NotSupported:
@@ -107,9 +109,9 @@ def replay(
     last: int,
     progress: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Bring `machine` to index `last`, from where it stands; `progress` is told each index reached.
+    """Apply entries until `machine` reaches index `last`, and call `progress` after each batch.
 
-    Raises what `read` and `apply` do.
+    Raises the errors of `read` and `apply_entries`.
     """
     while machine.last_applied < last:
         entries = read(machine.last_applied + 1, last, BATCH_BYTES)

@@ -29,18 +29,18 @@ CHECKPOINT_BYTES = 64 << 20
 to apply that much again."""
 _PASSES = 5
 _LITTLE_BYTES = 1 << 20
-"""At most this much of SQLite's write-ahead log is left for the time when nothing is applied."""
+"""The first phase of a checkpoint stops repeating when a pass leaves less than this uncopied."""
 _STEPS_BETWEEN_LOOKS = 20_000
-"""SQLite asks after so many of its steps, some milliseconds, whether a snapshot should stop."""
+"""SQLite's steps (a few milliseconds) between two checks whether a long read should stop."""
 
 
 class SqliteState:
     """A StateMachine in the file `directory`/kv.db.
 
-    After any crash the file has a correct earlier state. If it is damaged, an empty one replaces
-    it, and the log says so. Without `durable`, no checkpoints are needed, and the file is deleted
-    when it is closed. Every method raises OSError when the disk fails or is full.
-    The state is then what it was before the call.
+    After any crash the file has a correct earlier state. If it is corrupt, an empty one replaces
+    it, and a warning is logged. Without `durable`, no checkpoints are needed, and the file is
+    deleted when it is closed. Every method raises OSError if the disk fails or is full. The state
+    is then what it was before the call.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class SqliteState:
         batch: Sequence[Committed],
         context: Callable[[Sequence[bytes]], bytes] | None = None,
     ) -> list[bytes]:
-        """A result is what the tables return, or b"" for an entry without a command."""
+        """Apply `batch`. Each result comes from the tables, or is b"" if there is no command."""
         if not batch:
             return []
         assert batch[0].index == self._batches.index + 1, "entries are applied in order"
@@ -124,7 +124,7 @@ class SqliteState:
             self._writer.commit()  # after some errors, SQLite has ended it already
 
     def read_now(self, query: bytes) -> bytes:
-        """Asks in the event loop, where nothing is applied meanwhile."""
+        """Run a quick query in the event loop, where nothing is applied meanwhile."""
         try:
             return self._batches.query(query)
         except sqlite3.Error:
@@ -132,7 +132,7 @@ class SqliteState:
                 raise
 
     def read(self, query: bytes) -> bytes:
-        """Raises ValueError if `query` makes no sense."""
+        """Run `query` in any thread. Raises ValueError if it is invalid."""
         batches = self._batches
         try:
             self.flush()
@@ -165,13 +165,13 @@ class SqliteState:
                 self._checkpoint_most()
                 return
             database.checkpoint(self._path)
-            # The first commit after a checkpoint begins the write-ahead log anew, and syncs that:
-            # it must not be one in the event loop.
+            # The first commit after a checkpoint restarts the write-ahead log, and syncs it. So
+            # commit here, to keep that sync out of the event loop.
             self._batches.keep(self.context)
         self._checkpointed_bytes = self._batches.logged_bytes
 
     def _checkpoint_most(self) -> None:
-        """Each pass leaves what was applied during it, which is less each time."""
+        """Checkpoint in passes. Each leaves what was applied during it, which is less each time."""
         assert self._syncing is not None
         for _ in range(_PASSES):
             before = self._batches.logged_bytes
@@ -193,7 +193,7 @@ class SqliteState:
     def reader(self) -> sqlite3.Connection:
         self.flush()
         with self._os_errors:
-            # None of the readers', which `restore` and `close` wait for.
+            # Not a pooled connection, which `restore` and `close` would wait for.
             connection = database.connect(self._path, mode="ro")
             connection.execute("BEGIN")
             database.position(connection)  # the transaction begins with the first read
@@ -214,7 +214,7 @@ class SqliteState:
             self._batches.keep(context)
 
     def snapshot(self, path: Path) -> int:
-        """The copy is a SQLite file without a write-ahead log. `close` ends this early."""
+        """Copy the state to a SQLite file without a write-ahead log. `close` aborts this."""
         if path.exists():
             raise FileExistsError(errno.EEXIST, "a snapshot goes to a new file", str(path))
         self.flush()
@@ -223,7 +223,7 @@ class SqliteState:
             try:
                 watch = copies.Watch(path, self._must_stop)
                 source.set_progress_handler(watch, _STEPS_BETWEEN_LOOKS)
-                # Reads in one transaction of its own; in WAL mode that holds up no writer.
+                # This reads in its own transaction, which blocks no writer in WAL mode.
                 source.execute("VACUUM INTO ?", (str(path),))
             except sqlite3.Error:
                 path.unlink(missing_ok=True)
@@ -240,7 +240,7 @@ class SqliteState:
                 copy.close()
 
     def verify(self, path: Path) -> int:
-        """Reads every byte of the snapshot."""
+        """Check every byte of the snapshot, and return its index."""
         with _as_snapshot(path):
             return copies.verify(path, self._tables)
 
@@ -248,17 +248,17 @@ class SqliteState:
         return database.format_of(path, self._tables)
 
     def restore(self, path: Path) -> None:
-        """After a crash there is the old state, the new one, or none."""
+        """Replace the state by a snapshot. A crash leaves the old state, the new one, or none."""
         if not path.is_file():
             raise ValueError(f"{path} is not a snapshot of the state: there is no such file")
         try:
-            # Check the copy and not the original: what is checked is what is used.
+            # Verify the copy rather than the original, because the copy is what will be used.
             with _as_snapshot(path):
                 copies.copy(path, self._incoming, self._tables)
                 copies.verify(self._incoming, self._tables, path)
             with self._os_errors, self._readers.paused(), self._batches.lock:
                 remove(self._path)
-                # SQLite sees that its file is gone, and leaves alone what has its name next.
+                # SQLite notices that its file is gone, and does not touch the next one at its path.
                 self._batches.close()
                 if self._syncing is not None:
                     self._syncing.close()
@@ -298,7 +298,7 @@ class SqliteState:
         self._interrupted = True
 
     def _must_stop(self) -> bool:
-        """SQLite asks this regularly while it reads all of the state."""
+        """Return whether to abort. SQLite calls this regularly while it reads the whole state."""
         return self._interrupted or self._closed
 
 

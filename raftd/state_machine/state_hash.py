@@ -1,20 +1,20 @@
-"""Entries in the log that check whether all nodes have the same state.
+"""CHECK entries, which detect that a node's state has diverged from the other nodes' state.
 
-**The log's hash.** Every node carries a CRC-32 over the records of all entries it has applied and
-their results, in their order. It does not depend on how they came in batches, and is stored with
-the state. A CHECK entry marks a place in the log, and each node notes the hash it had before it.
+**The log hash.** Every node keeps a CRC-32 over the records of all entries that it has applied and
+their results, in order. It does not depend on how they were batched, and is stored with the state.
+A CHECK entry marks a position in the log, and each node records the hash that it had before it.
 
-**The tables' hash.** Once a day a CHECK says that it marks the tables too. Each node then reads its
-tables, as they were after that entry, in a thread, and notes their hash. This finds what no command
-has done: a write that the disk has lost, or a bug.
+**The tables hash.** Once a day, a CHECK also marks the tables. Each node then reads its tables in a
+thread, as they were after that entry, and records their hash. This finds changes that no command
+has made: a write that the disk has lost, or a bug.
 
-The leader asks all nodes for their hashes. What a majority of the voters has is right, and the next
-CHECK says it. A node with another hash has another state: it raises `Diverged` before it applies
-that CHECK, also after a restart, until its state is replaced.
+The leader asks all nodes for their hashes. The hash of a majority of the voters is the correct one,
+and the next CHECK publishes it. A node with another hash has diverged: it raises `Diverged` before
+it applies that CHECK, even after a restart, until its state is replaced.
 
-Payload of a CHECK, little-endian: a byte that says which hash it is about (0: the log's, 1: the
-tables'); then, 8 bytes each, the index of the CHECK at which the nodes had it, and the hash. Index
-0: it only marks. The first release had only the log's hash, and wrote no first byte.
+The payload of a CHECK is little-endian: one byte for the kind of hash (0: log, 1: tables); then,
+8 bytes each, the index of the CHECK at which the nodes had the hash, and the hash. With index 0,
+the entry is only a mark. The first release had only the log hash, and wrote no first byte.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PAYLOAD = struct.Struct("<BQQ")
 
 
 class Diverged(Exception):
-    """This node's state is not what the others have; the message says where that showed."""
+    """This node's state differs from that of a majority at the entry `index`."""
 
     def __init__(self, index: int, ours: int, theirs: int) -> None:
         super().__init__(
@@ -46,9 +46,9 @@ class Diverged(Exception):
 
 
 class Tables(msgspec.Struct, frozen=True, array_like=True):
-    """The last CHECK that marked the tables, and when its leader wrote it; 0: there was none.
+    """The last CHECK that marked the tables (index 0 if none), and when its leader wrote it.
 
-    `hash`: of this node's tables after it; 0: not known (yet)."""
+    `hash` is the hash of this node's tables after that entry, or 0 if it is not known yet."""
 
     index: int = 0
     time_ms: int = 0
@@ -56,10 +56,11 @@ class Tables(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Context(msgspec.Struct, frozen=True, array_like=True):
-    """What is stored with the state. `level` 0: nothing is hashed yet.
+    """The hashes and the feature level that are stored with the state. Level 0 hashes nothing.
 
-    `check_index`: the last CHECK applied, 0 for none, with `check_hash` before it. `fresh`:
-    commands were applied since; `unproven`: there were some between it and the one before.
+    `check_index` is the last CHECK applied, or 0, and `check_hash` the log hash before it. `fresh`
+    is set if commands were applied after that CHECK, and `unproven` if commands were applied
+    between it and the previous one.
     """
 
     level: int = 0
@@ -72,7 +73,7 @@ class Context(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def wants_check(self) -> bool:
-        """There is something that no CHECK has proved."""
+        """Whether there are commands that no CHECK has verified yet."""
         return self.level >= features.CHECKS and (self.fresh or self.unproven)
 
 
@@ -80,7 +81,7 @@ _decoder = msgspec.msgpack.Decoder(Context)
 
 
 def context_of(machine: StateMachine) -> Context:
-    """What stands beside the state. Raises ValueError if it makes no sense."""
+    """Decode the context that is stored with the state. Raises ValueError if it is invalid."""
     return _decoder.decode(machine.context) if machine.context else Context()
 
 
@@ -89,12 +90,12 @@ def check_payload(index: int = 0, value: int = 0, *, of: int = LOG) -> bytes:
 
 
 def marks_tables(entry: Entry) -> bool:
-    """Does every node have to hash its tables as they are after this entry?"""
+    """Return whether every node must hash its tables as they are after this entry."""
     return entry.type is EntryType.CHECK and record.payload(entry) == _TABLES_MARK
 
 
 def describe(entry: Entry) -> str:
-    """A FEATURES or CHECK entry in a few words."""
+    """Return a short description of a FEATURES or CHECK entry."""
     payload = record.payload(entry)
     if entry.type is EntryType.FEATURES:
         return f"all members can use feature level {payload[0] if payload else '?'}"
@@ -108,11 +109,11 @@ def describe(entry: Entry) -> str:
 
 
 def together(entries: Sequence[Entry]) -> int:
-    """How many of the entries, from the first on, may be applied in one step: an entry of the
-    cluster's own, no command, stands first in a step. One that marks the tables is alone."""
+    """Return how many of the leading entries may be applied in one step. A FEATURES or CHECK entry
+    must begin a step, and one that marks the tables is a step of its own."""
     if marks_tables(entries[0]):
         return 1
-    command = EntryType.COMMAND  # looked at by itself: this is done for every entry
+    command = EntryType.COMMAND  # a local, because the loop runs for every entry
     for number, entry in enumerate(entries):
         if entry.type is not command and number and entry.type > EntryType.CONFIGURATION:
             return number
@@ -120,8 +121,8 @@ def together(entries: Sequence[Entry]) -> int:
 
 
 def follow(context: Context, entries: Sequence[Entry]) -> Context:
-    """The context before the entries are hashed: what the first one does to it, if it is the
-    cluster's own. Raises Diverged, features.NotSupported."""
+    """Return the context after the effect of the first entry, if that is a FEATURES or CHECK entry.
+    `hashed` adds the entries to the hash afterwards. Raises Diverged, features.NotSupported."""
     first = entries[0]
     if first.type is EntryType.FEATURES:
         level = features.decode(record.payload(first))
@@ -158,7 +159,7 @@ def _decode_check(entry: Entry) -> tuple[int, int, int]:
 
 
 def _own_hash(context: Context, of: int, index: int) -> int | None:
-    """The hash that this node had at the CHECK with that index, if it knows."""
+    """Return the hash that this node had at the CHECK with that index, or None if unknown."""
     if not index:
         return None
     if of == TABLES:
@@ -167,7 +168,7 @@ def _own_hash(context: Context, of: int, index: int) -> int | None:
 
 
 def hashed(context: Context, entries: Sequence[Entry], results: Sequence[bytes]) -> Context:
-    """The context after the entries."""
+    """Return the context after adding the entries and their results to the log hash."""
     if context.level < features.CHECKS:
         return context
     assert len(entries) == len(results)

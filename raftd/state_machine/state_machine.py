@@ -19,10 +19,10 @@ import msgspec
 
 
 class StateLost(OSError):
-    """The state's file was deleted, because it is damaged (EBADMSG) or could not be synced (EIO).
+    """The state's file was deleted, because it is corrupt (EBADMSG) or could not be synced (EIO).
 
-    After a failed sync nobody knows what is on the disk, and another sync would not tell. The node
-    has to end. Its next start rebuilds the state from snapshot and log.
+    After a failed sync, the contents of the disk are unknown, and another sync would not report the
+    error. The node must exit. Its next start rebuilds the state from the snapshot and the log.
     """
 
     def __str__(self) -> str:
@@ -50,10 +50,11 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Committed(msgspec.Struct, frozen=True, gc=False):
     """One committed entry as a state machine sees it. `body` is None if it has no command.
 
-    `uid` and `node`: who gave the command, and on which node. `feature_level`: what all members
-    support (raftd.state_machine.features). A changed effect or result begins with its level.
-    `id` and `oldest_id` are those of the Command. `members`: all of them, if the entry sets them.
-    `is_first_release`: `body` has the format of raftd.state_machine.first_release.
+    `uid` and `node` identify the user who issued the command, and the node. `feature_level` is the
+    cluster's level at this entry (raftd.state_machine.features); a changed effect or result begins
+    with its level. `id` and `oldest_id` are those of the Command. `members` lists all members if
+    the entry is a configuration. If `is_first_release` is set, `body` has the format of
+    raftd.state_machine.first_release.
     """
 
     index: int
@@ -70,7 +71,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
 
 
 class StateMachine(Protocol):
-    """Any thread may call the methods.
+    """The replicated state of one node. Any thread may call the methods.
 
     Of `apply`, `read_now` and `restore` only one runs at a time. `snapshot` runs during the first
     two, but not during `restore`. `read` and `verify` run at any time. The event loop itself calls
@@ -88,10 +89,10 @@ class StateMachine(Protocol):
     @property
     def began_at(self) -> int:
         """The index of the first entry of this cluster. It is 1, or much higher if the cluster was
-        made from the data of an older one. It is stored with the state, and part of snapshots.
+        created from the data of an older one. It is stored with the state, and part of snapshots.
 
-        Revisions below it belong to the older cluster. That may have given them to other changes
-        too, which were lost.
+        Revisions below it belong to the older cluster, which may also have assigned them to other
+        changes that were lost.
         """
         ...
 
@@ -112,19 +113,19 @@ class StateMachine(Protocol):
         part of snapshots. They mean nothing to the state machine.
 
         Indexes are contiguous and start at last_applied + 1. If a command is invalid, its result
-        says so; nothing is raised. Raises OSError, with a text for people, if nothing was done. The
-        node tries again if the disk is full (ENOSPC, EDQUOT) or another process has locked the
-        state (EBUSY). After any other error the node ends, and after features.NotSupported.
+        says so; nothing is raised. Raises OSError, with a readable message, if nothing was applied.
+        The node retries if the disk is full (ENOSPC, EDQUOT) or another process has locked the
+        state (EBUSY). It exits after any other error, including features.NotSupported.
         """
         ...
 
     def knows(self, body: bytes) -> bool:
-        """Can `apply` handle this command? Any other would stop every node."""
+        """Return whether `apply` supports this command. An unsupported one stops every node."""
         ...
 
     def answers(self, node: str) -> dict[bytes, bytes]:
-        """The results of applied commands for which clients of `node` may still wait, by the ids of
-        the commands. They are part of snapshots. Call this while nothing is applied."""
+        """Return the results for which clients of `node` may still wait, by command id. They are
+        part of snapshots. Do not call this while entries are being applied."""
         ...
 
     def read(self, query: bytes) -> bytes:
@@ -132,12 +133,12 @@ class StateMachine(Protocol):
         ...
 
     def is_quick(self, query: bytes) -> bool:
-        """Does the answer take a single look-up? A thread would cost more than that."""
+        """Return whether `query` is a single lookup, which is cheaper than using a thread."""
         ...
 
     def reading(self) -> AbstractContextManager[None]:
-        """A context for many calls of `read_now`, which cost less in it. Nothing is applied in it,
-        and no other one begins."""
+        """Return a context that makes repeated calls of `read_now` cheaper. Inside it, nothing may
+        be applied, and no other such context may begin."""
         ...
 
     def read_now(self, query: bytes) -> bytes:
@@ -146,33 +147,33 @@ class StateMachine(Protocol):
 
     @property
     def wants_flush(self) -> bool:
-        """Are some applied entries only in this process's memory?"""
+        """Whether some applied entries are only in this process's memory."""
         ...
 
     def flush(self) -> None:
-        """Write them to the file. Raises OSError, as `apply`; they stay applied even then."""
+        """Write the applied entries to the file. If that raises OSError, they stay applied."""
         ...
 
     def wants_checkpoint(self, phase: float = 0.0) -> bool:
-        """Is another `checkpoint` due, because much was applied since the last one? All are due
-        earlier by `phase`, a fraction of their interval."""
+        """Return whether enough was applied since the last `checkpoint` that another is due.
+        `phase` moves all checkpoints earlier by that fraction of their interval."""
         ...
 
     def checkpoint(self, alone: bool) -> None:
-        """Make durable what was applied.
+        """Make the applied entries durable, in two calls.
 
-        The first call runs during `apply`. It takes long, and leaves a small rest. The second call,
-        with `alone`, runs while nothing is applied, and does the rest quickly. Raises OSError, as
-        `apply`.
+        The first call runs concurrently with `apply`. It takes long, and leaves a small remainder.
+        The second call, with `alone`, runs while nothing is applied, and finishes quickly. Raises
+        OSError, like `apply`.
         """
         ...
 
     def check(self) -> None:
-        """Read all of the state. Raises StateLost if it is damaged."""
+        """Check the integrity of the whole state. Raises StateLost if it is corrupt."""
         ...
 
     def reader(self) -> sqlite3.Connection:
-        """A connection that sees the state as it is now, until the caller closes it. Raises
+        """Return a connection that sees the current state until the caller closes it. Raises
         OSError."""
         ...
 
@@ -200,8 +201,8 @@ class StateMachine(Protocol):
         ...
 
     def format_of(self, path: Path) -> int | None:
-        """The format of the snapshot at `path` (formats.py), or None if it cannot be read. For an
-        unknown format this raises features.NotSupported, as `verify` and `restore` do."""
+        """Return the format of the snapshot at `path` (formats.py), or None if it cannot be read.
+        Raises features.NotSupported for an unknown format, as `verify` and `restore` do."""
         ...
 
     def restore(self, path: Path) -> None:
@@ -213,16 +214,16 @@ class StateMachine(Protocol):
         ...
 
     def scratch(self) -> StateMachine:
-        """An empty state machine of the same kind. Its files are deleted when it is closed. Only
-        one can be open at a time."""
+        """Return an empty state machine of the same kind. Its files are deleted when it is closed.
+        Only one can be open at a time."""
         ...
 
     def describe(self, body: bytes) -> str:
-        """What a command does, in a few words for people."""
+        """Return a short description of a command."""
         ...
 
     def interrupt(self) -> None:
-        """Make `check` and `snapshot` end soon, with an OSError, because the node is ending."""
+        """Make `check` and `snapshot` fail soon with an OSError, because the node is stopping."""
         ...
 
     def close(self) -> None:
@@ -231,7 +232,7 @@ class StateMachine(Protocol):
 
 
 decode_command = msgspec.msgpack.Decoder(Command).decode
-"""Raises msgspec.DecodeError if the bytes are no command."""
+"""Raises msgspec.DecodeError if the bytes are not a command."""
 
 
 def encode_command(command: Command) -> bytes:

@@ -68,8 +68,8 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Past(msgspec.Struct, frozen=True):
-    """What the trace says of a node's earlier life: its state when it last said that it had saved
-    it, and its newest event."""
+    """What the trace shows of a node's previous run: the last event that reported its state as
+    saved, and its newest event."""
 
     saved: Event
     newest: Event
@@ -82,7 +82,7 @@ SAVED = ("Ready", "InitState")
 
 
 class Sink(Protocol):
-    """Takes events. `past` returns `None` for a node without an earlier life."""
+    """Receives events. `past` returns `None` for a node without a previous run."""
 
     def write(self, event: Event) -> None: ...
 
@@ -90,24 +90,24 @@ class Sink(Protocol):
 
 
 def line(event: Event, nanoseconds: int) -> bytes:
-    """An event as zap writes it. The time comes first, because scripts sort the lines as text."""
+    """Encode an event as zap does. The time comes first, because scripts sort lines as text."""
     seconds, rest = divmod(nanoseconds, 10**9)
     start = f'{{"level":"debug","ts":{seconds}.{rest:09},"caller":"raftd","msg":"trace"'
     return b'%s,"tag":"trace","event":%s}\n' % (start.encode(), msgspec.json.encode(event))
 
 
 def index_of(index: int) -> int:
-    """An index as the specification counts: its entry 1 is the configuration of the first start."""
+    """Convert an index to the specification's, whose entry 1 is the initial configuration."""
     return index + 1
 
 
 def match_of(index: int) -> int:
-    """A match index as the specification counts: 0 until the follower has confirmed something."""
+    """Convert a match index to the specification's. It is 0 until the follower confirms one."""
     return index + 1 if index else 0
 
 
 def term_of(index: int, term: int) -> int:
-    """The term of the entry at raftd's `index`."""
+    """Return the specification's term for the entry at raftd's `index`."""
     return term if index else 1
 
 

@@ -30,7 +30,7 @@ class TraceFile:
     """A `Sink` that writes to a file. If that fails, it logs a warning and ends the trace."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        """Raises CannotTrace."""
+        """Open the trace of the node `name` for appending. Raises CannotTrace."""
         self._path = directory / f"{name}.ndjson"
         try:
             directory.mkdir(parents=True, exist_ok=True)
@@ -69,7 +69,7 @@ class TraceFile:
 
 
 def _past(path: Path) -> Past | None:
-    """What the end of the file says."""
+    """Read the node's last saved state and newest event from the end of the file, if any."""
     try:
         with path.open("rb") as file:
             file.seek(max(0, path.stat().st_size - _LOOK_BACK_BYTES))
@@ -82,7 +82,7 @@ def _past(path: Path) -> Past | None:
         try:
             event = decoder.decode(each).event
         except msgspec.DecodeError:
-            continue  # cut off when the process was killed
+            continue  # truncated when the process was killed
         newest = newest or event
         if event.name in SAVED:
             return Past(event, newest)

@@ -77,8 +77,8 @@ class TracedRaft(Raft):
         self._tell("InitState")
 
     def _durable(self, past: Past | None) -> State:
-        """The state from which the specification restarts this server. If it was killed after a
-        save, but before it had said so, that is said now."""
+        """Return the state from which the specification restarts this server. If it was killed
+        after a save, but before it had traced that, write the missing "Ready" now."""
         if past is None:
             return State()
         if self._is_saved(past.saved) or not self._is_saved(past.newest):
@@ -87,7 +87,7 @@ class TracedRaft(Raft):
         return past.newest.state
 
     def _is_saved(self, event: Event) -> bool:
-        """Whether the disk has the state in which this event left the server."""
+        """Return whether the disk has the state in which this event left the server."""
         state = self.state
         voted = state.current_term, state.voted_for
         return event.log == index_of(state.log.last_index) and (
@@ -97,7 +97,7 @@ class TracedRaft(Raft):
     # ---- events and requests
 
     def use_shortcuts(self) -> None:
-        """The specification has no promises."""
+        """Enable the shortcuts except for promises, which the specification lacks."""
         super().use_shortcuts()
         self.state.gives_promises = False
 

@@ -1,7 +1,7 @@
 """`Acceptor`: accepts TLS connections, and links those of members to the server's nng socket.
 
-Anybody can open a connection and stay silent. So a handshake has little time, and only a few may be
-unfinished. At that limit, the host with the most of them loses its oldest one.
+Anybody can open a connection and send nothing. So handshakes have a short timeout, and only a few
+may be unfinished. At that limit, the host with the most of them loses its oldest one.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _PAUSE_AFTER_FAILURE = 0.1
 
 
 class Acceptor:
-    """Each connection is a task of `nursery`. `nng` must stay open until they have ended."""
+    """Serves each connection in a task of `nursery`. `nng` must stay open until they all exit."""
 
     def __init__(
         self,
@@ -50,9 +50,9 @@ class Acceptor:
         self._tls = tls
         self._guests = guests
         self.links: dict[int, Link] = {}
-        """By their numbers."""
+        """The open links, by `Link.number`."""
         self._unfinished: dict[trio.CancelScope, str] = {}
-        """The IP address of each, oldest first."""
+        """The unfinished handshakes, oldest first, each with the caller's IP address."""
         self._closed = 0
 
     def listen(self, address: Address) -> tuple[Stop, int]:
@@ -67,7 +67,7 @@ class Acceptor:
         return stop, port
 
     async def _accept(self, listener: socket.socket) -> None:
-        """One connection in each turn, so that handshakes cannot stall the node."""
+        """Accept one connection in each turn, so that handshakes cannot stall the node."""
         while listener.fileno() != -1:
             try:
                 await trio.lowlevel.wait_readable(listener)
@@ -105,7 +105,8 @@ class Acceptor:
         return self._tls.context(ssl.PROTOCOL_TLS_SERVER, mode)
 
     async def _greet(self, sock: ssl.SSLSocket, own: str) -> Session | bytes:
-        """A member's session, or a guest's request. Raises OSError, WrongCertificate."""
+        """Perform the handshake, and return a member's session or a guest's request. Raises
+        OSError, WrongCertificate."""
         await streams.shake_hands(sock)
         if sock.getpeercert(binary_form=True) is None:
             return await receive_request(sock)

@@ -1,7 +1,7 @@
-"""`Connections`: a socket's present connections, and a limit for those that others have opened.
+"""`Connections`: tracks the open connections of an nng socket, and limits their number.
 
-nng accepts everybody who connects. At the limit, the connection that has been silent for longest is
-closed. Members use theirs all the time, so a flood of connections cannot lock them out.
+nng accepts every connection. At the limit, the connection that has been idle longest is closed.
+Members use theirs constantly, so a flood of connections cannot lock them out.
 
 pynng 0.9 has its own table (Socket.pipes). But nng may report that a connection is ready after it
 has reported its end, and then that table keeps the connection forever.
@@ -21,13 +21,13 @@ log = logging.getLogger("raftd.transport")
 
 
 class Connection(msgspec.Struct):
-    """One that nng has now."""
+    """An open nng connection."""
 
     pipe: pynng.Pipe
     listener: int
     """nng's number of the listener that has accepted it."""
     sender: str | None = None
-    """Who has sent its first request: empty if that cannot be read, None until there is one."""
+    """The sender of its first request. Empty if that is unreadable, None before any request."""
 
 
 class Connections:
@@ -47,14 +47,14 @@ class Connections:
         return len(self._pipes)
 
     def used(self, pipe_id: int) -> Connection | None:
-        """Record that something has just arrived over this connection. None if it has ended."""
+        """Mark a connection as just used, and return it. Return None if it is closed."""
         with self._lock:
             if (known := self._pipes.pop(pipe_id, None)) is not None:
                 self._pipes[pipe_id] = known
             return known
 
     def last_of(self, sender: str) -> Connection | None:
-        """The one over which the newest request of `sender` has arrived."""
+        """Return the connection on which the latest request of `sender` arrived."""
         with self._lock:
             return next((c for c in reversed(self._pipes.values()) if c.sender == sender), None)
 

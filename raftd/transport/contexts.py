@@ -56,8 +56,8 @@ class Context:
         self._place = ffi.new("nng_msg **")
 
     def send(self, data: bytes) -> bool:
-        """Send a message. Returns True if it has left, and False if the connection is full: then it
-        leaves later. Raises pynng.NNGException if it will never leave."""
+        """Send a message. Return True if it was sent, and False if the connection is full and it
+        will be sent later. Raises pynng.NNGException if it will never be sent."""
         self._sent = False
         if self._closed:
             check_err(lib.NNG_ECLOSED)
@@ -76,13 +76,13 @@ class Context:
         return self.has_sent()
 
     def has_sent(self) -> bool:
-        """True if the last message has left. Raises pynng.NNGException if it never will."""
+        """Return whether the last message was sent. Raises pynng.NNGException if that failed."""
         if self._is_sending and not lib.nng_aio_busy(self._sending):
             check_err(self._sending_ended())
         return self._sent
 
     def stop_sending(self) -> bool:
-        """Stop sending the last message. Returns True if it has already left."""
+        """Stop sending the last message. Return True if it was already sent."""
         if self._is_sending:
             lib.nng_aio_cancel(self._sending)
             lib.nng_aio_wait(self._sending)
@@ -90,7 +90,7 @@ class Context:
         return self._sent
 
     def _sending_ended(self) -> int:
-        """Clean up after sending. Returns nng's error, or 0 if the message has left."""
+        """Clean up after sending. Return nng's error code, or 0 if the message was sent."""
         error: int = lib.nng_aio_result(self._sending)
         self._is_sending = False
         self._sent = error == 0
@@ -99,7 +99,7 @@ class Context:
         return error
 
     def receive(self) -> None:
-        """Receive the next request, or the response to a request, even if that has yet to leave."""
+        """Receive the next request, or the response to a request that may still be unsent."""
         if self._closed:
             return
         self._is_receiving = True
@@ -107,7 +107,7 @@ class Context:
         lib.nng_ctx_recv(self._context.context, self._receiving)
 
     def close(self) -> None:
-        """End all callbacks. A second call does nothing."""
+        """Close the context, and stop all callbacks. A second call does nothing."""
         if self._closed:
             return
         self._closed = True
@@ -118,7 +118,7 @@ class Context:
             self._free()
 
     def _arrived(self) -> None:
-        """The operation has ended. Runs in one of nng's threads."""
+        """Pass the completed operation to the event loop. Runs in one of nng's threads."""
         self._next(self._take)
 
     def _take(self) -> None:

@@ -1,6 +1,7 @@
-"""`TlsDialer` and `PlainDialer`: keep an nng socket connected to one node, or say why they cannot.
+"""`TlsDialer` and `PlainDialer`: keep an nng socket connected to a node, or report why they cannot.
 
-A dialer is a task that makes one attempt after the other. It closes the nng socket when it ends.
+A dialer is a task that connects, and reconnects after each failure. It closes the nng socket when
+it exits.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
 from raftd.transport.tls import Session, Tls
 
 PAUSES = (0.02, 0.25)
-"""Seconds between two attempts: at first, and at most."""
+"""The initial and the maximum delay between two connection attempts, in seconds."""
 PAUSE_AFTER_HANDSHAKE = 0.5
-"""The same after a certificate was rejected, which costs both ends more CPU time."""
+"""The delay after a rejected certificate. It is longer because handshakes cost CPU time."""
 HANDSHAKE_TIMEOUT = 5.0
 LONG = 0.9
 """After this many seconds, an attempt counts as unanswered, and a connection as stable."""
@@ -38,11 +39,11 @@ class Dialer(ABC):
     def __init__(self, scheduler: Scheduler, nng: pynng.Socket, host: Host) -> None:
         self.host = host
         self.trouble: str | None = None
-        """Why the last attempt has failed."""
+        """Why the last attempt failed."""
         self.is_rejected = False
-        """It has failed because of this node's certificate."""
+        """Whether the last attempt failed because the peer rejected this node's certificate."""
         self.link: Link | None = None
-        """The newest encrypted connection, also after it has ended."""
+        """The most recent encrypted connection, even if it is closed."""
         self._scheduler = scheduler
         self._nng = nng
         self._connections = Connections(nng, _CONNECTIONS)
@@ -56,7 +57,7 @@ class Dialer(ABC):
         return bool(self._connections) and not self._attempt.cancel_called
 
     def redial(self) -> None:
-        """Give up the connection, or the attempt to make one, and start again."""
+        """Abort the current connection or connection attempt, and start a new attempt."""
         self._attempt.cancel()
 
     def close(self) -> None:
@@ -68,7 +69,7 @@ class Dialer(ABC):
 
     @abstractmethod
     async def _connect(self) -> None:
-        """Returns when the connection has ended. Raises NotConnected."""
+        """Connect, and return when the connection closes. Raises NotConnected."""
 
     async def _run(self) -> None:
         pause = PAUSES[0]
@@ -94,7 +95,7 @@ class Dialer(ABC):
 
 
 class TlsDialer(Dialer):
-    """The certificate at the other end must be one of the member `name`."""
+    """Connects with TLS, and requires the peer's certificate to identify the member `name`."""
 
     def __init__(
         self, scheduler: Scheduler, nng: pynng.Socket, host: Host, tls: Tls, name: str
@@ -148,7 +149,7 @@ async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Sess
 
 
 async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
-    """Raises NotConnected, OSError."""
+    """Perform the handshake, verify the peer, and greet it. Raises NotConnected, OSError."""
     own = tls.own
     await streams.shake_hands(sock)
     session = tls.identify(sock, own)
@@ -166,8 +167,11 @@ async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
 
 
 class PlainDialer(Dialer):
-    """For tcp:// and ipc://, nng connects and reconnects by itself. But it would try only the first
-    address of a name, and it does not say why it fails. A short connection finds out both."""
+    """Connects to tcp:// and ipc:// addresses, for which nng reconnects automatically.
+
+    nng would try only the first IP address of a host name, and does not report why it fails. A
+    short probe connection finds both a working address and the reason for a failure.
+    """
 
     async def diagnose(self) -> None:
         trouble = None
@@ -192,7 +196,7 @@ class PlainDialer(Dialer):
             await trio.sleep_forever()
 
     async def _probe(self) -> str:
-        """The URL, without a host name, at which something accepts connections. Raises
+        """Return a URL of the peer, without a host name, that accepts connections. Raises
         NotConnected."""
         address = self.host.address
         try:

@@ -1,10 +1,10 @@
-"""What can go wrong between nodes. Each message gives the reason, for people."""
+"""The errors of connections between nodes. Their messages are shown to administrators."""
 
 from __future__ import annotations
 
 
 class Unreachable(Exception):
-    """There was no response. If `sent` is False, the request never left."""
+    """A request got no response. If `sent` is False, the request was never sent."""
 
     def __init__(self, reason: str, *, sent: bool = True) -> None:
         super().__init__(reason)
@@ -19,7 +19,7 @@ class NotConnected(Unreachable):
 
 
 class WrongCertificate(NotConnected):
-    """This end rejects the certificate of the other one."""
+    """This node rejected the peer's certificate."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"its certificate is not trusted here: {why}")
@@ -27,7 +27,7 @@ class WrongCertificate(NotConnected):
 
 
 class Rejected(NotConnected):
-    """The other end rejects the certificate of this one."""
+    """The peer rejected this node's certificate."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"it does not trust the certificate of this node ({why})")

@@ -1,7 +1,8 @@
-"""`ask` and `Guests`: the one request of a caller without a certificate, such as a joining host.
+"""`ask` and `Guests`: one request from a guest, which is a caller without a certificate.
 
-After the TLS handshake, the guest sends its request and the node its answer, each as a length
-(4 bytes, big-endian) and that many bytes. Then the connection ends. A guest never reaches nng.
+A joining host is a guest, for example. After the TLS handshake, the guest sends its request and the
+node its response, each as a length (4 bytes, big-endian) and that many bytes. Then the connection
+is closed. A guest never reaches nng.
 """
 
 from __future__ import annotations
@@ -24,27 +25,27 @@ __all__ = ["GuestHandler", "Guests", "Unreachable", "WrongCertificate", "ask", "
 log = logging.getLogger("raftd.transport")
 
 GuestHandler = Callable[[bytes, str], Awaitable[bytes | None]]
-"""Takes a request and the guest's IP address. Returns the answer, or None for none."""
+"""Takes a request and the guest's IP address. Returns the response, or None to send none."""
 
 MAX_REQUEST_BYTES = 4 << 10
 MAX_ANSWER_BYTES = 1 << 20
 MAX_GUESTS = 8
-"""Requests that are handled at a time. Further guests get no answer."""
+"""How many requests are handled concurrently. Further guests get no response."""
 ANSWER_TIMEOUT = 15.0
-"""Seconds to handle a request and send the answer."""
+"""Seconds to handle a request and send the response."""
 ASK_TIMEOUT = 25.0
 MIN_FINGERPRINT_BYTES = 16
 
 
 class Guests:
-    """The answering end."""
+    """The server side: passes the requests of guests to `handler`."""
 
     def __init__(self) -> None:
         self.handler: GuestHandler | None = None
         self._count = 0
 
     async def answer(self, sock: ssl.SSLSocket, request: bytes, ip: str) -> None:
-        """Raises OSError."""
+        """Handle a request and respond, unless there are too many guests. Raises OSError."""
         if self._count >= MAX_GUESTS:
             return
         self._count += 1
@@ -65,12 +66,12 @@ class Guests:
 
 
 async def receive_request(sock: ssl.SSLSocket) -> bytes:
-    """Raises OSError."""
+    """Read a guest's request. Raises OSError."""
     return await _receive(sock, MAX_REQUEST_BYTES)
 
 
 async def ask(address: str, fingerprints: Collection[bytes], request: bytes) -> bytes:
-    """Send `request` to the node at a tls+tcp:// address, and return its answer.
+    """Send `request` to the node at a tls+tcp:// address, and return its response.
 
     Raises WrongCertificate, and sends nothing, unless the fingerprint of the node's certificate
     begins with one of `fingerprints`. Raises Unreachable for other failures.

@@ -1,7 +1,7 @@
 """`Host`: finds the IP addresses of a node, and opens a TCP connection to one of them.
 
-A name is looked up in a thread, and the lookup outlives the attempt that started it, so even a very
-slow name server is heard. Its last answer stays in use until there is a new one.
+A name is resolved in a thread, and the lookup outlives the attempt that started it, so even a very
+slow name server works. Its last response stays in use until there is a new one.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ class Host:
         self._looked = -math.inf
         self._first = 0
         self.unresolved = troubles.unresolved(address.host)
-        """Why no IP address is known, if that is so."""
+        """The reason to report while no IP address is known."""
 
     @property
     def silence(self) -> str:
-        """Why an attempt to connect takes long."""
+        """The reason to report for a connection attempt that hangs."""
         return NO_ANSWER if self._ips else self.unresolved
 
     def lacks(self, ip: str) -> bool:
-        """Whether its addresses are known, and this is none of them."""
+        """Return whether the host's addresses are known, and `ip` is not one of them."""
         return bool(self._ips) and ip not in self._ips
 
     async def ips(self) -> list[str]:
-        """The known IP addresses. Waits for the name server only if there are none."""
+        """Return the known IP addresses. Wait for the name server only if there are none."""
         is_due = self._lookup.is_done and trio.current_time() >= self._looked + FRESH
         if is_due and self.address.is_name:
             self._lookup = self._scheduler.in_task(self._look_up)
@@ -59,8 +59,11 @@ class Host:
         return self._ips
 
     async def connect(self) -> socket.socket:
-        """Raises NotConnected. Something else may answer at one of the addresses, so the next
-        attempt begins with another one, unless `confirm` is called."""
+        """Open a TCP connection. Raises NotConnected.
+
+        Another program may be listening on one of the addresses, so the next attempt starts with
+        another address, unless `confirm` is called.
+        """
         ips = await self.ips()
         if not ips:
             raise NotConnected(self.unresolved)
@@ -69,7 +72,7 @@ class Host:
         return await connect(self.address, ips[first:] + ips[:first])
 
     def confirm(self) -> None:
-        """The last connection has reached the right node."""
+        """Record that the last connection reached the right node."""
         self._first -= 1
 
     async def _look_up(self) -> None:
@@ -81,7 +84,7 @@ class Host:
 
 
 async def resolve(host: str) -> list[str]:
-    """At least one IP address, the preferred one first. Raises NotConnected."""
+    """Resolve `host` to at least one IP address, in order of preference. Raises NotConnected."""
     try:
         found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError as error:
@@ -94,7 +97,7 @@ async def resolve(host: str) -> list[str]:
 
 
 async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
-    """A non-blocking connection to the first of `ips` that answers. Raises NotConnected."""
+    """Open a non-blocking connection to the first of `ips` that accepts. Raises NotConnected."""
     connected: list[socket.socket] = []
     reasons = dict.fromkeys(sorted(ips), NO_ANSWER)
 

@@ -1,7 +1,7 @@
 """`Link`: copies bytes between a member's TLS connection and an nng socket (nng_socket(7)).
 
-nng gets one end of a socket pair, through a listener that has only this connection. So the number
-of the listener tells who has sent a message.
+nng gets one end of a socket pair, through a listener that has only this connection. So the ID of
+the listener identifies the sender of a message.
 
 Inside TLS, the bytes are those of nng's own TCP transport. They begin with a greeting from each
 end, which raftd exchanges as part of the handshake: in TLS 1.3, only that shows the caller that it
@@ -26,23 +26,27 @@ from raftd.transport.tls import Session
 REQ_GREETING = b"\0SP\0\0\x30\0\0"
 REP_GREETING = b"\0SP\0\0\x31\0\0"
 REFUSAL = b"refused:"
-"""As long as a greeting."""
+"""Has the same length as a greeting."""
 RECORD = 16 << 10
-"""The most bytes in a TLS record. Reading so many leaves none in OpenSSL, unseen by epoll."""
+"""The maximum size of a TLS record. Reading this much leaves nothing in OpenSSL's buffer, where
+epoll would not see it."""
 PIECE = 4 * RECORD
 PIECES_IN_A_TURN = 16
 PARTING = 1.0
-"""Seconds for nng to notice the end. It does not while it has no room for another request."""
+"""Seconds to wait for nng to close its end. It does not while it has no room for a request."""
 _NOTHING = memoryview(b"")
 
 
 class Link:
-    """`run` must be called at once. The caller closes `outer` afterwards."""
+    """One TLS connection that is attached to an nng socket.
+
+    The caller must call `run` immediately, and close `outer` afterwards.
+    """
 
     def __init__(
         self, scheduler: Scheduler, nng: pynng.Socket, outer: ssl.SSLSocket, session: Session
     ) -> None:
-        """Raises OSError if the process lacks files or memory."""
+        """Raises OSError if the process is out of file descriptors or memory."""
         self.session = session
         self.is_open = True
         self.origin = ""
@@ -65,7 +69,7 @@ class Link:
         self._scope.cancel()
 
     async def run(self) -> None:
-        """Returns when the link is closed, by either end or by `close`."""
+        """Copy in both directions until either end, or `close`, closes the link."""
         try:
             with self._scope, suppress(OSError):
                 await streams.send(self._inner, self._greeting)
@@ -81,8 +85,8 @@ class Link:
             await self._detach()
 
     async def _detach(self) -> None:
-        """nng leaks its end of the pair if the listener is closed while it sets up the connection.
-        So nng closes first."""
+        """Detach from nng, and let nng close first: it leaks its end of the pair if the listener
+        is closed while it sets up the connection."""
         with suppress(OSError):
             self._outer.shutdown(socket.SHUT_RDWR)
         with self._inner, suppress(OSError), trio.move_on_after(PARTING) as parting:
@@ -94,7 +98,7 @@ class Link:
 
 
 class _Copier:
-    """One direction. It copies in callbacks, and stops reading while the target is full."""
+    """Copies one direction of a link in callbacks, and stops reading while the target is full."""
 
     def __init__(
         self, link: Link, scheduler: Scheduler, source: socket.socket, target: socket.socket
@@ -140,7 +144,7 @@ class _Copier:
 
 
 def _attach(nng: pynng.Socket) -> tuple[socket.socket, pynng.Listener]:
-    """A new connection to `nng`, and its listener. Raises OSError."""
+    """Connect a socket pair to `nng`. Return the other end, and the listener. Raises OSError."""
     inner, given = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     with given, ExitStack() as undo:
         undo.callback(inner.close)

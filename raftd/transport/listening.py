@@ -28,13 +28,13 @@ RETRY_INTERVAL = 0.5
 NAME_INTERVAL = 30.0
 """Seconds between two checks whether a name has other addresses."""
 NAME_PATIENCE = 1.0
-"""Seconds that a start waits for the name server."""
+"""Seconds that a starting node waits for the name server."""
 _PLACEHOLDERS = {"127.0.0.1", "127.0.1.1", "::1"}
 """What /etc/hosts gives for the host's own name, in place of a real address."""
 
 Stop = Callable[[], None]
 Listen = Callable[[Address], tuple[Stop, int]]
-"""Listens on an IP address. Returns the call that ends this, and the port. Raises CannotListen."""
+"""Listens on an IP address. Returns a function to stop that, and the port. Raises CannotListen."""
 
 
 class Listening:
@@ -117,7 +117,7 @@ async def check_listen(address: str) -> None:
 
 
 def listen_address(url: str) -> Address:
-    """Like `parse`, but port 0 is allowed. Raises CannotListen."""
+    """Parse `url` like `parse`, but allow port 0. Raises CannotListen."""
     try:
         if url.endswith(":0") and not url.startswith(IPC):
             return msgspec.structs.replace(parse(f"{url}1"), port=0)
@@ -127,7 +127,7 @@ def listen_address(url: str) -> Address:
 
 
 def bind(address: Address) -> tuple[socket.socket, int]:
-    """A listening socket that does not block, and its port. Raises CannotListen."""
+    """Return a non-blocking listening socket, and its port. Raises CannotListen."""
     try:
         listener = socket.create_server(
             (address.host, address.port),
@@ -151,7 +151,7 @@ def in_use(address: Address) -> AddressInUse:
 
 
 def _wanted(address: Address, known: list[str]) -> list[str]:
-    """Where to listen, if `known` are the IP addresses of `address`."""
+    """Return the IP addresses to listen on, given that `address` resolves to `known`."""
     if (
         address.is_encrypted
         and _is_public_name(address)
@@ -166,7 +166,7 @@ def _is_public_name(address: Address) -> bool:
 
 
 def _is_here(ip: str) -> bool:
-    """False if this host lacks the address. Other failures show when the node listens there."""
+    """Return False if this host lacks the address. Other errors surface when the node listens."""
     try:
         with socket.socket(family_of(ip)) as probe:
             probe.bind((ip, 0))

@@ -1,12 +1,13 @@
 """`Peer`: calls one other node, with one Req0 socket and a context for each call in progress.
 
-Its dialer connects, and again after a connection is lost. This module handles three more things:
-* Without a connection, nng would keep a request and might send it much later. Here it fails at
-  once.
-* If packets disappear, TCP takes many minutes to notice, also while it connects. So when calls time
-  out and nothing has come back for a while, we connect again. When connecting takes long, we start
-  another attempt, each time with more patience. A slow link is not a dead one: large requests get
-  more time.
+Its dialer connects, and reconnects after a connection is lost. This module handles three more
+problems:
+* Without a connection, nng would queue a request and might send it much later. Here the request
+  fails immediately.
+* If packets are dropped, TCP takes many minutes to notice, even while it connects. So the peer
+  reconnects when calls time out and nothing has been received for a while. When connecting takes
+  long, it starts another attempt, each time with a longer timeout. A slow link is not a dead one:
+  large requests get more time.
 * After a lost connection, nng would send a request again. With resend_time -1 it never does.
 """
 
@@ -36,9 +37,9 @@ because its first packet would be lost, and sessions with a short TTL would expi
 PACE = 64 << 10
 """Bytes per second that a link is expected to carry."""
 SLOWEST = 4 << 10
-"""The same, after large requests have failed again and again although there is a connection."""
+"""The lower limit of that rate, which halves whenever a bulk request times out."""
 PATIENCE = (1.0, 6.0)
-"""Seconds for the first attempt to connect, and the maximum."""
+"""The initial and the maximum timeout of a connection attempt, in seconds."""
 RECONNECT_MS = (20, 500)
 """nng's first and longest pause after a refused attempt to connect."""
 _IDLE_LIMIT = 8
@@ -78,7 +79,7 @@ class CallSlot:
         return promise
 
     def _expire(self) -> None:
-        """Fail the call, because its time is over."""
+        """Fail the call, because it has timed out."""
         sent = self._context.stop_sending()
         self._peer.unanswered(self)
         why = f"{self._peer.who} did not answer within {self._timeout:.1f} s"
@@ -106,8 +107,8 @@ class CallSlot:
 
 
 class Peer:
-    """Calls the node at `address`, a URL like tcp://192.0.2.7:7001. Messages mention its `name`,
-    and with tls+tcp:// the certificate there must be that member's."""
+    """Calls the node at `address`, a URL like tcp://192.0.2.7:7001. `name` appears in error
+    messages, and with tls+tcp:// the peer's certificate must belong to that member."""
 
     def __init__(
         self,
@@ -121,7 +122,7 @@ class Peer:
         host: Host | None = None,
         losses: Losses | None = None,
     ) -> None:
-        """`host` and `losses` are those of another connection to this peer."""
+        """`host` and `losses` are shared with another connection to this peer, if there is one."""
         self.address = address
         self.who = f"{name} ({address})"
         self._max_message_bytes = max_message_bytes
@@ -148,6 +149,7 @@ class Peer:
                 self._forbidden = _PLAINTEXT
         self.losses = losses or Losses()
         self._said: str | None = None
+        """The trouble that was last logged."""
         self._idle: list[CallSlot] = []
         self._busy: set[CallSlot] = set()
         self.under_way = 0
@@ -167,7 +169,7 @@ class Peer:
 
     def call(self, request: bytes, timeout: float, *, bulk: bool = False) -> Promise[bytes]:
         """Send a request and return the response. Fails with Unreachable, at the latest after
-        `timeout` seconds. With `bulk`, the time also grows with the bytes that are on their way."""
+        `timeout` seconds. With `bulk`, the timeout grows with the bytes that are in flight."""
         refused = self.refusal(request)
         if refused is not None:
             return Promise.failed(Unreachable(refused, sent=False))
@@ -223,7 +225,7 @@ class Peer:
             log.warning("cannot connect to %s: %s", self.who, self._said)
 
     def review(self, tls: Tls) -> None:
-        """Keys or trust have changed: connect again, unless the connection is still acceptable."""
+        """Reconnect after a change of keys or trust, unless the connection is still acceptable."""
         if not isinstance(self.dialer, TlsDialer):
             return
         link = self.dialer.link
@@ -235,7 +237,7 @@ class Peer:
             self._dial()
 
     def close(self) -> None:
-        """Calls in progress fail."""
+        """Close the connection, and fail the calls in progress."""
         self._closed = True
         while self._idle:
             self._idle.pop().close()
@@ -249,7 +251,7 @@ class Peer:
             self.under_way -= slot.size
 
     def refusal(self, request: bytes) -> str | None:
-        """Why a request cannot be sent now, or None if it can."""
+        """Return why `request` cannot be sent now, or None. Restart a slow connection attempt."""
         if len(request) > self._max_message_bytes:
             return f"a message of {len(request)} bytes is too large for {self.who}"
         if self.dialer is None:
@@ -257,7 +259,7 @@ class Peer:
         if not self.dialer.is_connected:
             if trio.current_time() - self._dialed > self._patience:
                 self._patience = min(2 * self._patience, PATIENCE[1])
-                self._pace = PACE  # the peer is not slow, it is away
+                self._pace = PACE  # the peer is down, not slow
                 self._dial()
             return f"{self.who} is not connected{f': {self.trouble}' if self.trouble else ''}"
         return None

@@ -1,4 +1,4 @@
-"""`Server`: answers the requests of other nodes, with one Rep0 socket and several contexts.
+"""`Server`: responds to the requests of other nodes, with one Rep0 socket and several contexts.
 
 Each request goes to a handler, and what the handler returns is sent back. nng itself closes a
 connection that does not use its protocol or that announces too large a message, and a tcp://
@@ -44,7 +44,7 @@ MAX_CONNECTIONS = 256
 ANSWER_TIMEOUT = 5.0
 """Seconds until a response must fit into the connection's buffers."""
 PAUSES = (0.001, 0.05)
-"""Seconds between two checks whether a response has left: at first, and at most."""
+"""The initial and the maximum delay between two checks whether a response was sent, in seconds."""
 _PAUSE_AFTER_FAILURE = 0.1
 _ROUTING_BYTES = 64
 """Room for nng's own request header, which counts as part of a message."""
@@ -69,7 +69,7 @@ class Receiver:
         self._context.close()
 
     def _look(self) -> None:
-        """Continue after a pause: has the response left? Or receive again after a failure."""
+        """After a pause, wait longer for the response to be sent, or receive the next request."""
         try:
             done = self._context.has_sent()
         except pynng.NNGException:
@@ -147,7 +147,7 @@ def _claimed_sender(request: bytes) -> str:
 
 
 class Server:
-    """Answers requests at one address. Messages have at most `max_message_bytes`."""
+    """Serves requests at one address. Messages have at most `max_message_bytes`."""
 
     def __init__(
         self,
@@ -179,11 +179,11 @@ class Server:
         return None if self._listening is None or self.connections else self._listening.problem
 
     def origin_of(self, name: str) -> str | None:
-        """The IP address from which that node has last called, while it is connected."""
+        """Return the IP address from which that node last called, if it is still connected."""
         return self.origin(self.connections.last_of(name))
 
     def origin(self, connection: Connection | None) -> str | None:
-        """The IP address at the other end. None for a Unix socket, or if it has ended."""
+        """Return the remote IP address, or None for a Unix socket or a closed connection."""
         if connection is None:
             return None
         if self.links is not None:
@@ -200,8 +200,8 @@ class Server:
         return None
 
     async def listen(self, nursery: trio.Nursery, url: str, tls: Tls, guests: Guests) -> str:
-        """Listen on `url`, now or when the host has that address. Returns it, with the port that
-        was free in place of 0. `nursery` must end before `close`. Raises CannotListen."""
+        """Listen on `url`, now or when the host has that address. Return `url`, with the actual
+        port in place of 0. `nursery` must exit before `close`. Raises CannotListen."""
         address = listen_address(url)
         if address.path:
             self._keep_private(Path(address.path))
@@ -226,8 +226,8 @@ class Server:
         return listener.close, listen_address(listener.url).port
 
     def _keep_private(self, path: Path) -> None:
-        """Let only this user open the socket. nng replaces a socket on which nobody answers, but it
-        would also replace any other file. Raises CannotListen."""
+        """Restrict the socket to this user. nng replaces a stale socket, but it would also replace
+        any other file, so that raises CannotListen."""
         if path.exists() and not path.is_socket():
             raise CannotListen(f"cannot listen on {path}: this file is not a socket; move it away")
         check_err(lib.nng_socket_set_int(self._socket.socket, b"ipc:permissions", 0o600))

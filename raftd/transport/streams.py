@@ -1,4 +1,4 @@
-"""Waits for non-blocking sockets, with or without TLS. Failures are OSError; `explain` words them.
+"""Async I/O on non-blocking sockets, with or without TLS. `explain` translates their OSErrors.
 
 trio's SSLStream would need a task switch for each message, so a connection is an `ssl.SSLSocket`,
 which link.py can use from callbacks.
@@ -20,11 +20,11 @@ from raftd.transport.hosts import reason_of
 T = TypeVar("T")
 
 _UNKNOWN_ISSUER = {18, 19, 20, 21, 30}
-"""OpenSSL's X509_V_ERR_ codes for a certificate that nobody known here has signed."""
+"""OpenSSL's X509_V_ERR_ codes for a certificate whose issuer is unknown."""
 
 
 def encrypted(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
-    """Take over a TCP connection. `shake_hands` must follow."""
+    """Wrap a TCP connection in TLS, and take ownership of it. Call `shake_hands` next."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -38,7 +38,7 @@ async def shake_hands(sock: ssl.SSLSocket) -> None:
 
 
 async def receive_some(sock: socket.socket, most: int) -> bytes:
-    """Empty at the end."""
+    """Receive up to `most` bytes. Return b"" at the end of the stream."""
     return await _when_ready(sock, lambda: sock.recv(most))
 
 
@@ -58,7 +58,7 @@ async def send(sock: socket.socket, data: bytes | memoryview) -> None:
 
 
 def send_now(sock: socket.socket, data: bytes | memoryview) -> memoryview:
-    """Returns what did not fit. With TLS, exactly that must be sent next."""
+    """Send without blocking, and return the unsent rest. With TLS, exactly that must come next."""
     rest = memoryview(data)
     try:
         while rest:
@@ -81,7 +81,7 @@ async def _when_ready(sock: socket.socket, attempt: Callable[[], T]) -> T:
 
 
 def explain(error: OSError, unknown: str = "") -> NotConnected:
-    """Why a handshake has failed. `unknown` is the text for a certificate of unknown origin."""
+    """Translate a handshake failure. `unknown` is the reason to give for an unknown issuer."""
     if isinstance(error, ssl.SSLCertVerificationError):
         is_unknown = error.verify_code in _UNKNOWN_ISSUER
         return WrongCertificate(unknown if is_unknown else error.verify_message.rstrip("."))

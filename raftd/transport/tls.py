@@ -1,4 +1,4 @@
-"""`Tls`: the key that a node shows, and the certificates that it accepts, for Python's `ssl`.
+"""`Tls`: the certificate that a node presents, and those that it accepts, for Python's `ssl`.
 
 OpenSSL checks the signatures in a handshake. That is not enough, because it also accepts whatever a
 listed certificate has signed, and its settings for dates and revocation hold for all certificates
@@ -32,16 +32,20 @@ _OTHER_AUTHORITY = (
 
 
 class Session(msgspec.Struct, frozen=True):
-    """What the two ends have shown in a handshake."""
+    """The certificates that the two ends presented in a handshake."""
 
     own: str
+    """This node's certificate, in PEM form."""
     chain: tuple[bytes, ...]
-    """The other end's certificate, then those that have signed it."""
+    """The peer's certificate, followed by its issuers."""
     other: Certified
 
 
 class Tls:
-    """Shared by all connections of a node. After a change, `accepts` tells which ones may stay."""
+    """The TLS configuration that all connections of a node share.
+
+    After a change, `accepts` decides which connections may stay open.
+    """
 
     def __init__(self, credentials: Credentials | None, own_key: OwnKey | None) -> None:
         """Raises CredentialsError."""
@@ -50,8 +54,8 @@ class Tls:
         self.use(credentials, own_key)
 
     def use(self, credentials: Credentials | None, own_key: OwnKey | None) -> None:
-        """Show `own_key`, or else the certificate of `credentials`. Raises CredentialsError if
-        they cannot be used; then nothing changes."""
+        """Present `own_key`, or else the certificate of `credentials`. Raises CredentialsError,
+        and changes nothing, if they cannot be used."""
         own, key = (credentials.certificate, credentials.key) if credentials else ("", "")
         if own_key is not None:
             own, key = ssl.DER_cert_to_PEM_cert(own_key.certificate), own_key.key
@@ -65,7 +69,7 @@ class Tls:
         self._renewals = [*_readable(self._authorities)]
         self.credentials, self.own_key = credentials, own_key
         self.own = own
-        """The certificate that this node shows, in PEM form. Empty if it has none."""
+        """The certificate that this node presents, in PEM form. Empty if it has none."""
         self._key = key
         self._contexts.clear()
 
@@ -75,11 +79,11 @@ class Tls:
 
     @property
     def unknown(self) -> str:
-        """Why a certificate is rejected that nobody known here has signed."""
+        """The reason for rejecting a certificate whose issuer is unknown."""
         return NOT_LISTED if self.trust.listed or not self._authorities else _OTHER_AUTHORITY
 
     def context(self, protocol: int, mode: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
-        """Raises OSError."""
+        """Return the cached context for `protocol` and `mode`. Raises OSError."""
         if (protocol, mode) not in self._contexts:
             self._contexts[protocol, mode] = self._new_context(protocol, mode)
         return self._contexts[protocol, mode]
@@ -107,7 +111,7 @@ class Tls:
         return context
 
     def identify(self, sock: ssl.SSLSocket, own: str) -> Session:
-        """Who has made the handshake in which this node has shown `own`. Raises
+        """Identify the peer after a handshake in which this node presented `own`. Raises
         WrongCertificate."""
         chain, details = verified_chain(sock)
         if (name := self.trust.listed.get(chain[0])) is not None:
@@ -121,7 +125,7 @@ class Tls:
         return session
 
     def accepts(self, session: Session) -> bool:
-        """Whether a connection may stay. Dates count only in the handshake."""
+        """Return whether a connection may stay open. Dates are checked only in the handshake."""
         return session.own == self.own and self._objection(session) is None
 
     def _objection(self, session: Session) -> str | None:
@@ -140,7 +144,8 @@ class Tls:
         return None
 
     def _untimely(self, chain: tuple[bytes, ...]) -> str | None:
-        """OpenSSL may have chosen an expired CA although its renewal is known, too."""
+        """Return why the chain is not valid at this time, or None. A CA that has a valid renewal
+        passes, because OpenSSL may have chosen the expired certificate although it has both."""
         now = time.time()
         own, *signers = map(x509.certificate, chain)
         valid = {(ca.subject, ca.key) for ca in self._renewals if ca.start <= now <= ca.end}
@@ -159,7 +164,7 @@ def _readable(certificates: list[bytes]) -> Iterator[x509.Certificate]:
 
 
 def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[str, Any]]]:
-    """The other end's certificate and its signers, and their fields. Raises WrongCertificate."""
+    """Return the peer's certificate chain, and the fields of each link. Raises WrongCertificate."""
     # SSLSocket has this method only from Python 3.13 on.
     verified = sock._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # noqa: SLF001
     if not verified:

@@ -1,11 +1,11 @@
 """`Transport`: sends requests to peers and returns their responses, over nng (nng_req(7)).
 
 Requests and responses are only bytes here. A request is sent at most once; if it is lost, the
-caller decides what to do. peer.py contains the calling end, server.py the answering end. nng makes
-connections without encryption itself; encrypted ones are made with Python's `ssl` (link.py).
+caller decides what to do. peer.py contains the client side, server.py the server side. nng opens
+unencrypted connections itself; encrypted ones use Python's `ssl` (link.py).
 
 On a slow link, a heartbeat would have to wait for large messages that were sent before it. So while
-much is on its way to a peer, other requests use a second connection.
+a lot of data is in flight to a peer, other requests use a second connection.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ __all__ = ["AddressInUse", "CannotListen", "Handler", "Transport", "Unreachable"
 log = logging.getLogger("raftd.transport")
 
 MUCH = 16 << 10
-"""While more bytes than these are on their way, other requests use a second connection. Sending
-them takes half a second on the slowest link."""
+"""While this many bytes are in flight, other requests use a second connection. Sending them takes
+half a second on the slowest link."""
 RECEIVERS = 48
-"""Requests that are handled at a time. Further ones wait."""
+"""How many requests are handled concurrently. Further requests wait."""
 LOOK_INTERVAL = 5.0
-"""Seconds between two checks why peers are not connected."""
+"""Seconds between two diagnoses of the peers that are not connected."""
 TRIAL_TIMEOUT = 1.0
-"""Seconds for the members to show their certificates before a list of revoked ones is sent."""
+"""Seconds to wait for the members' certificates while a new revocation list is checked."""
 
 
 class Transport:
@@ -116,7 +116,7 @@ class Transport:
             raise failure
 
     def caller(self) -> str:
-        """While the handler is being called: the IP address that has sent the request, or ""."""
+        """Return the IP address of the request's sender, or "". Only valid inside the handler."""
         server = self._server
         return (server.origin(server.handled) if server else None) or ""
 
@@ -125,7 +125,8 @@ class Transport:
         self._guests.handler = handler
 
     async def ask_as_guest(self, name: str, request: bytes) -> bytes:
-        """Ask a peer with a listed certificate, without showing one. Raises Unreachable."""
+        """Send a request to a peer whose certificate is listed, without presenting a certificate.
+        Raises Unreachable."""
         if name not in self._peers:
             raise NotConnected(f"the address of {name} is unknown")
         listed = self._tls.trust.listed
@@ -139,7 +140,7 @@ class Transport:
             self._review()
 
     def use_key(self, own_key: OwnKey) -> None:
-        """Show this key from now on, and replace the connections that were made with another.
+        """Use this key from now on, and replace the connections that were opened with another.
         Raises CredentialsError if it cannot be used; then the old one stays in use."""
         if own_key != self._tls.own_key:
             self._tls.use(self._tls.credentials, own_key)
@@ -154,8 +155,8 @@ class Transport:
             peer.review(self._tls)
 
     def renew(self, credentials: Credentials) -> None:
-        """Use new credentials, with the newest list of revoked certificates. Connections end if
-        either side has shown a certificate that is now replaced or rejected.
+        """Use new credentials, with the newest revocation list. Close each connection on which
+        either side presented a certificate that is now replaced or rejected.
 
         Raises CredentialsError if they cannot be used; then the old ones stay in use.
         """
@@ -169,7 +170,7 @@ class Transport:
         self._review()
 
     def refuse_revoked(self, revoked: str) -> None:
-        """Use this list of revoked certificates, which is the cluster's."""
+        """Apply the cluster's certificate revocation list."""
         if self._tls.credentials is None or revoked == self._tls.credentials.revoked:
             return
         try:
@@ -178,8 +179,8 @@ class Transport:
             log.error("the cluster's list of revoked certificates is not used: %s", error)  # noqa: TRY400
 
     async def check_revoked(self, revoked: str) -> None:
-        """Check a list of revoked certificates before all nodes get it. Raises CredentialsError if
-        they could not use it, or if it revokes the certificate of this node or a peer."""
+        """Check a revocation list before it is distributed. Raises CredentialsError if the nodes
+        could not use it, or if it revokes the certificate of this node or a peer."""
         if self._tls.credentials is None:
             raise CredentialsError("no certificates are in use here: the leader has no [tls]")
         revocation.check(self._tls.credentials, revoked)
@@ -226,7 +227,7 @@ class Transport:
 
     @property
     def warning(self) -> str | None:
-        """Why others cannot connect to this node, or that its certificate expires."""
+        """Why others cannot connect to this node, or else a warning about its certificate."""
         if self._server is not None and self._server.problem is not None:
             return self._server.problem
         own = self._tls.credentials if self._tls.own_key is None else None
@@ -238,12 +239,12 @@ class Transport:
         return own.warning
 
     def warnings(self) -> dict[str, str | None]:
-        """`warning`, by the code of its finding."""
+        """Return `warning`, keyed by its finding code."""
         listens = self._server is None or self._server.problem is None
         return {"certificate" if listens else "member-warning": self.warning}
 
     def trouble_with(self, name: str) -> str | None:
-        """Why calls to this peer fail, if that is known."""
+        """Return why calls to this peer fail, or None if no reason is known."""
         known = self._peers.get(name)
         if known is None or (trouble := known.trouble or known.losses.trouble) is None:
             return None
@@ -253,12 +254,12 @@ class Transport:
         return f"{known.address}: {trouble}"
 
     def is_refused_by(self, name: str) -> bool:
-        """Whether this peer has rejected this node's certificate in the last attempt to connect."""
+        """Return whether the peer rejected this node's certificate in the last attempt."""
         dialer = self._dialer(name)
         return dialer is not None and dialer.is_rejected
 
     def certified(self, name: str) -> Certified | None:
-        """Who answers calls to this peer. None without TLS, and before the first connection."""
+        """Return the peer's verified identity, or None without TLS or before it first connects."""
         dialer = self._dialer(name)
         return dialer.link.session.other if dialer is not None and dialer.link is not None else None
 
@@ -302,7 +303,7 @@ class Transport:
         )
 
     async def aclose(self) -> None:
-        """Calls fail from now on, also those in progress, and `serve` returns."""
+        """Close all connections, fail current and future calls, and make `serve` return."""
         self._closed = True
         for name in list(self._peers):
             self.remove_peer(name)

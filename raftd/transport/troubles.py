@@ -1,7 +1,8 @@
-"""Why a peer cannot be reached: the sentences for causes that have a remedy of their own.
+"""Messages for the connection failures that have a specific remedy, and their detection.
 
-Nodes tell each other such a sentence, and every release shows it as it is. `is_unresolved`,
-`loses_large` and `origin_in` recognize those that this module has made.
+Nodes send these messages to each other, and every release displays them unchanged. `is_unresolved`,
+`loses_large` and `origin_in` recognize them by their wording, even if they come from another
+release. So the wording must not change.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ import re
 import trio
 
 ONE_PACKET = 1200
-"""A message up to this size passes every link: IPv6 demands an MTU of 1280."""
+"""Bytes. A message up to this size fits the MTU of every link, since IPv6 requires 1280."""
 _LOSSES = 2
 _REMEMBERED_S = 300.0
-"""More than the longest wait for one message of the default size."""
+"""How long a loss counts. It exceeds the longest timeout for one message of the default size."""
 
 _UNRESOLVED = "this host cannot resolve the name "
 _NO_NAME_SERVER = "the name server has not answered for "
@@ -23,7 +24,7 @@ _ORIGIN = "; its last call came from another address, "
 
 
 def unresolved(host: str, why: str | None = None) -> str:
-    """Without `why`, the lookup has not ended."""
+    """Return the message for a failed lookup of `host`, or for a pending one if `why` is None."""
     return f"{_NO_NAME_SERVER}{host}" if why is None else f"{_UNRESOLVED}{host} ({why})"
 
 
@@ -45,19 +46,19 @@ def loses_large(trouble: str) -> bool:
 
 
 class Losses:
-    """Notices that a peer answers small requests and no large ones, as behind a wrong MTU.
+    """Detects that a peer responds to small requests but not to large ones, as with a wrong MTU.
 
-    That is so if, repeatedly, a large request was lost and a small one was answered afterwards.
-    An answer to a `bulk` request ends it, because entries arrive again.
+    `trouble` is set if, repeatedly, a large request was lost and a later small one got a response.
+    A response to a `bulk` request clears it, because entries are arriving again.
     """
 
     def __init__(self) -> None:
         self._size = 0
-        """Of the smallest large request that was lost since such a one was answered, or 0."""
+        """The size of the smallest large request that was lost since the last reset, or 0."""
         self._count = 0
         self._lost_at = 0.0
         self._has_answered = True
-        """Since the last loss."""
+        """Whether any request got a response since the last loss."""
 
     def lost(self, size: int) -> None:
         if size <= ONE_PACKET:

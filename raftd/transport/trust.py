@@ -1,6 +1,6 @@
-"""`Trust`: whose certificates a node accepts. Only values, without IO; tls.py applies them.
+"""`Trust`: which certificates a node accepts. These are plain values; tls.py applies them.
 
-A certificate counts if it is listed, byte for byte, or if the authority of [tls] has signed it.
+A certificate is accepted if it is listed, byte for byte, or if the CA of [tls] has signed it.
 Certificates are in DER form.
 """
 
@@ -17,14 +17,14 @@ class Certified(msgspec.Struct, frozen=True):
 
     name: str
     certificate: bytes = b""
-    """The listed certificate that it has shown. Empty if it has shown one from the authority."""
+    """The listed certificate that it presented. Empty if it presented one from the CA."""
 
 
 class Trust(msgspec.Struct, frozen=True):
     listed: Mapping[bytes, str] = {}
     """The member that each certificate belongs to. Dates and names inside it are ignored."""
     by_authority: frozenset[str] | None = None
-    """The members that may show a certificate from the authority. None means any name."""
+    """The members that may present a certificate from the CA. None allows any name."""
 
     def accepts(self, other: Certified) -> bool:
         if other.certificate:

@@ -25,18 +25,18 @@ _EXAMPLE = (
 
 
 class AddressError(ValueError):
-    """The text is not an address; the message says why, and what to write."""
+    """The text is not a valid address. The message gives the reason and a correct form."""
 
 
 class Address(msgspec.Struct, frozen=True):
     """An address in its normal form: equal addresses have the same `str()`."""
 
     host: str
-    """without brackets; IP addresses in their shortest form, names in lower case"""
+    """Without brackets. IP addresses are in their shortest form, and names in lower case."""
     port: int
     is_encrypted: bool = False
     path: str = ""
-    """of a Unix socket; then there is neither host nor port"""
+    """The path of a Unix socket. If it is set, there is neither a host nor a port."""
 
     def __str__(self) -> str:
         if self.path:
@@ -68,7 +68,7 @@ class Address(msgspec.Struct, frozen=True):
 
 
 def parse(text: str) -> Address:
-    """Read an address. Raises AddressError."""
+    """Parse an address. Raises AddressError."""
     if text.startswith(IPC):
         return Address("", 0, path=_socket_path(text.removeprefix(IPC)))
     scheme, separator, rest = text.partition("://")

@@ -1,4 +1,4 @@
-"""Messages between nodes for clients and administrators.
+"""Messages that nodes exchange on behalf of clients and administrators.
 
 Those of the algorithm are in raftd.raft.messages. The tag of a request ends with a question mark,
 and that of its response with an exclamation mark."""
@@ -17,17 +17,17 @@ from raftd.raft.messages import Counter
 NAME = r"^[A-Za-z0-9._-]{1,63}\Z"
 Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 MAX_FORWARDED = 512
-"""The most commands in one message to the leader. Messages with more are rejected."""
+"""The maximum number of commands in one message to the leader. Longer messages are rejected."""
 
 MAX_KEPT_ALIVE = 10_000
-"""The most leases in one message."""
+"""The maximum number of leases in one message."""
 
 
 class ForwardRequest(msgspec.Struct, frozen=True, tag="forward?", omit_defaults=True):
     """A follower passes commands of clients (encoded state_machine.Command) to the leader.
 
     They may enter the log only in this `term`. `run` is the sender's incarnation. In each run, the
-    sender numbers its batches. It sends one again, with the same number, if there is no answer.
+    sender numbers its batches. It resends a batch, with the same number, if there is no response.
     The last two fields are used from feature level 3 on.
     """
 
@@ -58,14 +58,15 @@ class ReadIndexRequest(msgspec.Struct, frozen=True, tag="read?", omit_defaults=T
 
 
 class ReadIndexResponse(msgspec.Struct, frozen=True, tag="read!"):
-    """A read is linearizable once `index` is applied. None: the node cannot prove that it leads."""
+    """A read is linearizable once `index` is applied. It is None if the node cannot prove that it
+    is the leader."""
 
     index: Counter | None
 
 
 class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?", omit_defaults=True):
-    """A node's clients still need these leases: the leader counts their time from now on. `term`
-    and `saved_index` are as in a ReadIndexRequest."""
+    """Renew these leases for a node's clients: the leader restarts their TTLs. `term` and
+    `saved_index` are as in a ReadIndexRequest."""
 
     ids: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_KEPT_ALIVE)]
     timeout_ms: Counter
@@ -78,13 +79,13 @@ class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?", omit_defaults=
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="alive!"):
-    """All leases that are not named are alive. `gone` no longer exist. `closed` cannot be kept
-    alive any more; each has the reason."""
+    """All leases that are not listed were renewed. Those in `gone` no longer exist. Those in
+    `closed` can no longer be renewed; each comes with the reason."""
 
     gone: tuple[Counter, ...]
     closed: tuple[tuple[Counter, str], ...]
     chosen: tuple[tuple[Counter, Counter], ...] = ()
-    """Living leases whose id a client has chosen, with their TTLs. The sender may know an earlier
+    """Live leases whose id a client has chosen, with their TTLs. The sender may know an earlier
     lease by that id. There are none before feature level 2."""
 
 
@@ -123,20 +124,20 @@ class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="ses
 
 
 class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):
-    """How long ago was this lease kept alive? From feature level 2 on."""
+    """Ask how long ago this lease was renewed. From feature level 2 on."""
 
     id: Counter
     granted: Counter
 
 
 class AgeResponse(msgspec.Struct, frozen=True, tag="age!"):
-    """None: the leader has not begun to count for this lease."""
+    """`age_ms` is None if the leader has not started to time this lease."""
 
     age_ms: Counter | None
 
 
 class TransferRequest(msgspec.Struct, frozen=True, tag="transfer?"):
-    """Hand leadership to `target`, or to the best follower if that is None."""
+    """Transfer leadership to `target`, or to the best follower if that is None."""
 
     target: Name | None
     timeout_ms: Counter
@@ -155,11 +156,11 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     vitals: bool = False
     events: bool = False
     probe: tuple[Name, ...] = ()
-    """Members to which the recipient first times a request: see raftd.node.admin.speeds."""
+    """Members whose response time the recipient measures first: see raftd.node.admin.speeds."""
     padding: bytes = b""
-    """Makes such a request large."""
+    """Filler that makes a probe large."""
     is_slow: bool = False
-    """A follower complains that its leader answers or commits slowly."""
+    """Set by a follower whose leader responds or commits slowly."""
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):
@@ -215,7 +216,7 @@ class DrainRequest(msgspec.Struct, frozen=True, tag="drain?"):
 
 
 class DrainResponse(msgspec.Struct, frozen=True, tag="drain!"):
-    """The node has done this."""
+    """Confirms a DrainRequest."""
 
 
 class RosterRequest(msgspec.Struct, frozen=True, tag="roster?"):
@@ -228,8 +229,8 @@ class RosterResponse(msgspec.Struct, frozen=True, tag="roster!"):
 
 
 class CloneRequest(msgspec.Struct, frozen=True, tag="clone?"):
-    """Which start of the data directory `node_id` answers at its address? From feature level 3 on,
-    and without admission: see raftd.node.peers.clones."""
+    """Ask which running instance of the data directory `node_id` responds at its address. From
+    feature level 3 on, and without admission: see raftd.node.peers.clones."""
 
     node_id: bytes
     incarnation: Counter
@@ -240,7 +241,7 @@ Start = Literal["same", "other", "none"]
 
 
 class CloneResponse(msgspec.Struct, frozen=True, tag="clone!"):
-    """The start that has asked, another one, or none."""
+    """Says whether the instance that asked responds at the address, or another one, or none."""
 
     start: Start
 

@@ -127,7 +127,7 @@ def decode(data: bytes) -> Envelope:
 
 
 def _header_end(data: bytes) -> int:
-    """The offset at which the header ends."""
+    """Validate the prefix, and return the offset at which the header ends."""
     if not data.startswith(MAGIC):
         raise DecodeError(
             "this is not a message between raftd nodes: it does not start with 'RAFT'"
@@ -172,6 +172,6 @@ def _check_members(configuration: Configuration) -> None:
 
 
 def _printable(what: object) -> str:
-    """Make text from a stranger safe for logs and terminals."""
+    """Make untrusted text safe for logs and terminals."""
     text = str(what)[:200]
     return "".join(character if character.isprintable() else "?" for character in text)

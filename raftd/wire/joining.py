@@ -1,7 +1,7 @@
-"""What a host without a listed certificate has and says: a token, and one request as a guest.
+"""Join tokens, and the messages of guests, which are hosts without a listed certificate.
 
 A token is `raftd1_` and then, in URL-safe base64 without padding, an `Invitation` in msgpack and
-the crc32 of that (4 bytes, little-endian). White space in it is ignored. A request and its answer
+the crc32 of that (4 bytes, little-endian). White space in it is ignored. A request and its response
 are one msgpack object each. Anybody can send a request, so each field has a limit.
 """
 
@@ -24,10 +24,10 @@ from raftd.wire.codec import DecodeError, Id
 PREFIX = "raftd1_"
 SECRET_BYTES = 16
 FINGERPRINT_BYTES = 16
-"""So much of a certificate's SHA-256 is in a token."""
+"""How many bytes of a certificate's SHA-256 a token contains."""
 MAX_CONTACTS = 7
 MAX_TOKEN = 4095
-"""Characters. A terminal takes no longer line."""
+"""The maximum length in characters. A terminal does not accept a longer line."""
 
 Secret = Annotated[bytes, Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
 Fingerprint = Annotated[bytes, Meta(min_length=FINGERPRINT_BYTES, max_length=FINGERPRINT_BYTES)]
@@ -50,7 +50,8 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, tag="join?"):
-    """`supports` is a feature level. A host that `has_data` must be this member already."""
+    """Asks to join. `supports` is the host's feature level. A host that `has_data` must already be
+    this member."""
 
     name: Name
     secret: Secret
@@ -60,7 +61,7 @@ class JoinRequest(msgspec.Struct, frozen=True, tag="join?"):
 
 
 class JoinResponse(msgspec.Struct, frozen=True, tag="join!"):
-    """`roster` lists the new certificate. `settings` should be the same on all hosts."""
+    """Admits a host. `roster` lists its certificate. `settings` should be equal on all hosts."""
 
     cluster_id: Id
     roster: Roster
@@ -68,7 +69,7 @@ class JoinResponse(msgspec.Struct, frozen=True, tag="join!"):
 
 
 class JoinRefused(msgspec.Struct, frozen=True, tag="refused!"):
-    """After "unknown" and "later", another member may know better."""
+    """Rejects a request. After "unknown" or "later", another member may still accept it."""
 
     kind: Literal["unknown", "later", "old-data", "refused"]
     reason: str
@@ -83,7 +84,7 @@ class RemovedRequest(msgspec.Struct, frozen=True, tag="removed?"):
 
 
 class RemovedResponse(msgspec.Struct, frozen=True, tag="removed!"):
-    """The members at the committed index `removed_at` are without that node. 0: it is not known."""
+    """The configuration committed at index `removed_at` lacks that node. 0 means unknown."""
 
     removed_at: Counter
 
@@ -97,7 +98,7 @@ def encode(message: GuestRequest | GuestResponse) -> bytes:
 
 
 def decode(data: bytes) -> GuestRequest | GuestResponse | None:
-    """None if the bytes are no such message."""
+    """Decode a message of or for a guest. Return None if the bytes are invalid."""
     try:
         message: GuestRequest | GuestResponse = msgspec.msgpack.decode(
             data, type=GuestRequest | GuestResponse
@@ -108,7 +109,7 @@ def decode(data: bytes) -> GuestRequest | GuestResponse | None:
 
 
 def hash_of(secret: bytes) -> bytes:
-    """What the log has in the place of a secret."""
+    """Return the hash that the log stores instead of a secret."""
     return hashlib.sha256(secret).digest()
 
 
@@ -118,7 +119,7 @@ def write_token(invitation: Invitation) -> str:
 
 
 def read_token(text: str) -> Invitation:
-    """Raises DecodeError, which never repeats the text."""
+    """Parse a token. Raises DecodeError, whose message never quotes the token."""
     text = "".join(text.split())
     if not text.startswith(PREFIX) or len(text) > MAX_TOKEN:
         raise DecodeError(f"this is not a token: a token is one word that begins with {PREFIX}")

@@ -5,7 +5,7 @@
     4       4     length      bytes of payload
     8       8     index
     16      8     term
-    24      8     time_ms     Unix ms, the leader's wall clock when it made it; for people only
+    24      8     time_ms     Unix ms, the leader's wall clock at creation; informational only
     32      1     type        EntryType
     33      ...   payload
 
@@ -43,7 +43,7 @@ class RecordError(ValueError):
 
 
 def encode(index: int, term: int, entry_type: EntryType, payload: bytes, time_ms: int) -> bytes:
-    """The record of one entry. `payload` is at most MAX_PAYLOAD bytes."""
+    """Return the record of one entry. `payload` is at most MAX_PAYLOAD bytes."""
     assert len(payload) <= MAX_PAYLOAD
     body = _BODY.pack(len(payload), index, term, time_ms, entry_type) + payload
     return _CHECKSUM.pack(crc32(body)) + body
@@ -60,7 +60,7 @@ def decode_all(buffer: bytes | memoryview) -> list[Entry]:
 
 
 def _decode(view: memoryview, offset: int, stop: int) -> list[Entry]:
-    """The entry at `offset`, and those after it up to the first that ends at `stop` or later."""
+    """Decode entries from `offset` on, up to the first one that ends at `stop` or later."""
     entries = []
     while True:
         left = len(view) - offset
@@ -99,5 +99,5 @@ def payload(entry: Entry) -> bytes:
 
 
 def time_ms(entry: Entry) -> int:
-    """The leader's wall clock when it made the entry, in Unix milliseconds."""
+    """Return the leader's wall clock when it created the entry, in Unix milliseconds."""
     return int.from_bytes(entry.record[24:32], "little")

@@ -1,8 +1,8 @@
 """Log entries of the first release: `decode`, `apply` and `describe`.
 
-The payload of a COMMAND is the msgpack array (uid, node, body); today's begins with an id. A CHECK
-is today's without the first byte. Those checks hash the results of the commands, so the results
-here must stay the same, byte for byte.
+The payload of a COMMAND is the msgpack array (uid, node, body); the current one begins with an id.
+A CHECK is the current one without the first byte. Those checks hash the results of the commands, so
+the results here must stay the same, byte for byte.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _decode_body = msgspec.msgpack.Decoder(Put | Delete | CompareAndSet).decode
 
 
 def decode(payload: bytes) -> Command | None:
-    """The command in the payload of an entry, or None if the first release did not write it."""
+    """Return the command in an entry's payload, or None if the first release did not write it."""
     try:
         return _decode_command(payload)
     except (ValueError, RecursionError):
@@ -64,7 +64,7 @@ def knows(body: bytes) -> bool:
 
 
 def apply(cursor: sqlite3.Cursor, index: int, body: bytes) -> bytes:
-    """Do the command of entry `index`, and return its result. Raises NotSupported."""
+    """Execute the command of entry `index`, and return its result. Raises NotSupported."""
     if not knows(body):
         raise unknown_command(index, body)
     return msgspec.msgpack.encode(_apply(cursor, index, body))
@@ -90,7 +90,7 @@ def _apply(cursor: sqlite3.Cursor, index: int, body: bytes) -> tuple[object, ...
 
 
 def describe(body: bytes) -> str:
-    """What the command does, in one line of printable characters."""
+    """Describe the command in one line of printable characters."""
     try:
         command = _decode_body(body)
     except (ValueError, RecursionError):

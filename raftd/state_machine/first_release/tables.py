@@ -1,4 +1,4 @@
-"""The keys of the first release in today's tables: `copy` for a state, `replace` for a command.
+"""Stores the first release's keys in current tables: `copy` for a state, `replace` for a command.
 
 That release stored only the value and the revision of each key. One node may find a key in its
 snapshot and another in its log, and both must end with the same rows. So the rows depend on nothing
@@ -43,7 +43,7 @@ def copy(old: sqlite3.Connection, cursor: sqlite3.Cursor) -> None:
 
 
 def get(cursor: sqlite3.Cursor, key: bytes) -> tuple[int, bytes | None]:
-    """Revision and value; 0 and None if the key does not exist."""
+    """Return the key's revision and value, or 0 and None if it does not exist."""
     return cursor.execute(_GET, (key,)).fetchone() or (0, None)
 
 

@@ -34,7 +34,7 @@ _LEASE = "SELECT closed, keys, (SELECT lease FROM items WHERE key = ?) FROM leas
 
 
 class TooMuch(Exception):
-    """The command is refused: the message says why."""
+    """A command or query is refused, for any reason. `code` classifies the message."""
 
     def __init__(self, code: Code, reason: str) -> None:
         super().__init__(reason)
@@ -46,14 +46,14 @@ def no_lease(lease: int) -> TooMuch:
 
 
 class Changes:
-    """`position` is the number of keys that were changed before in the same entry."""
+    """Changes keys. `position` is the number of keys that the same entry has already changed."""
 
     def __init__(self) -> None:
         self._last_was_new = False
         self.copied_bytes = 0
 
     def put(self, cursor: sqlite3.Cursor, entry: Committed, position: int, put: Put) -> bool:
-        """Returns whether the key existed before. Raises TooMuch, and then nothing was done.
+        """Put a key, and return whether it existed. Raises TooMuch, before any change.
 
         New keys often come one after the other, and so do keys that exist. Each statement costs a
         search in the table, so the one that was right for the last put is tried first.
@@ -80,7 +80,7 @@ class Changes:
     def delete(
         self, cursor: sqlite3.Cursor, entry: Committed, position: int, delete: Delete
     ) -> bool:
-        """Returns whether the key existed."""
+        """Delete a key, and return whether it existed."""
         return bool(_delete(cursor, entry, position, "key = ?", (delete.key,), 1))
 
     def delete_prefix(
@@ -92,11 +92,11 @@ class Changes:
     def remove(
         self, cursor: sqlite3.Cursor, entry: Committed, position: int, remove: Remove, limit: int
     ) -> int:
-        """The same for an interval."""
+        """Remove the first `limit` keys of an interval, and return their number."""
         return _delete(cursor, entry, position, *between(remove.key, remove.end), limit)
 
     def trim(self, cursor: sqlite3.Cursor, revision: int) -> bool:
-        """Forget what was replaced at `revision` or before. False: that was done already."""
+        """Delete the versions replaced up to `revision`. Return False if that was already done."""
         before = trimmed(cursor)
         if revision <= before:
             return False
@@ -113,7 +113,7 @@ def delete_leased(cursor: sqlite3.Cursor, entry: Committed, position: int, lease
 
 
 def trimmed(cursor: sqlite3.Cursor) -> int:
-    """The revision up to which the history was trimmed; 0: never."""
+    """Return the revision up to which the history was trimmed, or 0."""
     row = cursor.execute("SELECT revision FROM trimmed").fetchone()
     return 0 if row is None else int(row[0])
 
@@ -150,7 +150,8 @@ def _delete(
     limit: int,
     lease: int = 0,
 ) -> int:
-    """`lease`: its end is why the keys are deleted."""
+    """Delete up to `limit` keys that match `condition`, and return their number. If `lease` is not
+    0, the events record that the keys were deleted with that lease."""
     before = event_id(entry.index, position)
     count = cursor.execute(
         "INSERT INTO events SELECT ? + row_number() OVER (ORDER BY key), key, NULL, event, created,"  # noqa: S608

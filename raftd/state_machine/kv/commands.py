@@ -1,7 +1,7 @@
 """What clients may change in the key-value store, and the results. Keys and values are bytes.
 
 A revision is the log index of the entry that made a change: `raftctl log show REVISION` shows who
-did it. Commands go through the log, and every node does them. queries.py has what only reads.
+made it. Commands go through the log, and every node executes them. queries.py has the reads.
 
 The result of a command is small, because it is sent, hashed and kept. So the result of a
 transaction has nothing of what the transaction has read. As the store keeps old versions, a query
@@ -18,23 +18,23 @@ from raftd.state_machine.features import RELEASE_0_2, RELEASE_0_3, RELEASE_0_4
 
 MAX_RANGE = 1000
 MAX_OPERATIONS = 1000
-"""Comparisons and operations in one transaction, with those of the transactions inside it."""
+"""The limit for comparisons and operations in one transaction, including nested transactions."""
 MAX_CHANGES = 10_000
-"""Keys that one transaction may change. All else waits while it is applied."""
+"""The most keys that one transaction may change. Everything else waits while it is applied."""
 MAX_WIDE_CHANGES = 65_535
-"""The same for a `WideTransaction`: all that a revision can number (schema.py)."""
+"""The same for a `WideTransaction`. A revision cannot number more changes (schema.py)."""
 MAX_LEASE_KEYS = MAX_CHANGES
-"""Keys of one lease. They are deleted together."""
+"""The most keys of one lease. They are deleted together."""
 MAX_REASON = 1000
-"""Characters that say why a lease was closed."""
+"""The most characters in the reason why a lease was closed."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
-"""What SQLite can store."""
+"""A non-negative integer that SQLite can store."""
 Signed = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 
 
 class BaseCommand(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Each command has its own tag."""
+    """The base class of commands. Each command has its own tag."""
 
     feature_level: ClassVar[int] = 0
     """All members must support this level before the command is used: raftd.state_machine.features
@@ -45,7 +45,7 @@ class Put(BaseCommand, frozen=True, tag=1):
     key: bytes
     value: bytes
     lease: Number = 0
-    """0: none. The key is deleted when its lease ends."""
+    """The lease of the key, or 0. The key is deleted when its lease expires or is revoked."""
 
 
 class Delete(BaseCommand, frozen=True, tag=2):
@@ -113,7 +113,7 @@ class Trim(BaseCommand, frozen=True, tag=7):
 
 
 class LeaseGrant(BaseCommand, frozen=True, tag=13):
-    """Make a lease. `id` 0: the revision of this entry becomes the id."""
+    """Create a lease. If `id` is 0, the revision of this entry becomes the id."""
 
     ttl_ms: Number
     id: Number = 0
@@ -129,17 +129,17 @@ class SessionGrant(LeaseGrant, frozen=True, tag=41):
 class LeaseRevoke(BaseCommand, frozen=True, tag=14):
     """The holder no longer needs these leases: delete them, with all their keys.
 
-    If all have more than MAX_CHANGES keys, the last ones stay."""
+    If they have more than MAX_CHANGES keys in total, the last leases are not deleted."""
 
     ids: tuple[Number, ...]
 
 
 class LeaseEnd(BaseCommand, frozen=True, tag=15):
-    """The time of these leases is over: delete them, with all their keys.
+    """These leases have expired: delete them, with all their keys.
 
     Only the leader proposes this. In an entry of another term than `term` it has no effect. Each
-    lease is given by its id and the revision that granted it, because an id can be used again. If
-    all have more than MAX_CHANGES keys, the last ones stay.
+    lease is given by its id and the revision that granted it, because an id can be reused. If they
+    have more than MAX_CHANGES keys in total, the last leases are not deleted.
     """
 
     term: int
@@ -154,7 +154,7 @@ class LeaseAge(BaseCommand, frozen=True, tag=16):
 
 
 class LeaseClose(BaseCommand, frozen=True, tag=17):
-    """From now on the lease cannot be kept alive, and no key can be put with it."""
+    """Close a lease: it can no longer be renewed, and no key can be put with it."""
 
     id: Number
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_REASON)]
@@ -234,7 +234,7 @@ class WideTransaction(Transaction, frozen=True, tag=31):
 
 
 class Compact(BaseCommand, frozen=True, tag=27):
-    """No `Select` reads before `revision` any more (compaction.py). Only inside `OnBehalf`."""
+    """Refuse each later `Select` before `revision` (compaction.py). Only inside `OnBehalf`."""
 
     feature_level: ClassVar[int] = RELEASE_0_2
     revision: Signed
@@ -287,19 +287,19 @@ ForClient = (
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """Done. `existed`: the key existed before, or one of the leases. A delete of nothing changes
-    nothing but is done."""
+    """The command was executed. `existed` is set if the key, or one of the leases, existed before.
+    Deleting a missing key succeeds, and changes nothing."""
 
     revision: int
     existed: bool
 
 
 class Decided(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A transaction was done.
+    """A transaction was executed.
 
     `failed` has the numbers of the comparisons that were false: first those of the transaction
-    itself, then those of each one inside it that was reached. `counts` says for each operation that
-    was done how many keys it has changed.
+    itself, then those of each nested one that was reached. `counts` has the number of keys that
+    each executed operation changed.
     """
 
     revision: int
@@ -308,19 +308,19 @@ class Decided(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Invalid(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The command makes no sense, whatever the store contains; nothing was changed."""
+    """The command is invalid regardless of the store's contents; nothing was changed."""
 
     reason: str
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The command is too much for what the store contains now; nothing was changed."""
+    """The command was refused because of the store's current contents; nothing was changed."""
 
     reason: str
 
 
 class Declined(Refused, frozen=True, tag=5):
-    """The same for `OnBehalf`, with a code of raftd.errors."""
+    """A refusal of an `OnBehalf`, with a code of raftd.errors."""
 
     code: str
 

@@ -1,4 +1,4 @@
-"""etcd's compaction: `compact` notes a revision, and `check` refuses to read what is older.
+"""etcd's compaction: `compact` records a revision, and `check` refuses reads of older ones.
 
 It deletes nothing. Kubernetes compacts every five minutes, and would otherwise take the history
 away from everybody else. Only `Trim` frees space.
@@ -21,13 +21,13 @@ _DIGITS = 18
 
 
 def revision_in(found: Sequence[Item]) -> int:
-    """What a read of KEY says; -1: there was no compaction. Root may have put anything there."""
+    """Return the revision in a read of KEY, or -1 if it is missing or root has put junk there."""
     value = found[0].value if found else b""
     return int(value) if len(value) <= _DIGITS and value.isdigit() else -1
 
 
 def compact(cursor: sqlite3.Cursor, entry: Committed, revision: int, changes: Changes) -> bool:
-    """Returns whether there was an earlier compaction. Raises TooMuch."""
+    """Record a compaction, and return whether there was an earlier one. Raises TooMuch."""
     if revision <= (last := _compacted(cursor)):
         raise TooMuch(Code.TRIMMED, f"the history is compacted up to revision {last} already")
     _check_exists(revision, entry.index - 1)

@@ -1,7 +1,7 @@
-"""`Contents`: the keys and leases of one state that may leave the cluster, row by row.
+"""`Contents`: the keys and leases of one state that may be exported, row by row.
 
-Left out are the keys under raftd/, the leases of such keys, and other keys of those leases, which
-would otherwise never end.
+It omits the keys under raftd/, the leases of such keys, and the other keys of those leases, which
+would otherwise never expire.
 """
 
 # ruff: noqa: S608 - statements are made of constants
@@ -27,22 +27,22 @@ FROM events CROSS JOIN {_KEYS} AS newest ON newest.key = events.key AND event = 
 
 
 class Contents:
-    """`tables` must show one state all the time. Everything here raises sqlite3.Error."""
+    """Reads `tables`, which must stay at one state. All methods may raise sqlite3.Error."""
 
     def __init__(self, tables: sqlite3.Connection) -> None:
         self._tables = tables
         self.revision = max(1, database.position(tables)[0])
 
     def counts(self) -> tuple[int, int]:
-        """The numbers of keys and of leases."""
+        """Return the number of keys and the number of leases."""
         statement = f"SELECT (SELECT count(*) FROM {_KEYS}), (SELECT count(*) FROM {_LEASES})"
         keys, leases = self._tables.execute(statement, _HIDDEN * 2).fetchone()
         return keys, leases
 
     def items(self) -> Iterator[Item]:
-        """In the order of their last changes."""
+        """Return the keys in the order of their last changes."""
         return starmap(Item, self._tables.execute(_ITEMS, _HIDDEN))
 
     def leases(self) -> Iterator[tuple[int, int]]:
-        """IDs in ascending order, and TTLs in milliseconds."""
+        """Return the ID and the TTL in milliseconds of each lease, in the order of the IDs."""
         return self._tables.execute(f"SELECT id, ttl_ms FROM {_LEASES} ORDER BY id", _HIDDEN)

@@ -1,4 +1,4 @@
-"""Commands of the key-value store in words, safe to print whatever bytes they hold."""
+"""Descriptions of the key-value store's commands that are safe to print, whatever they contain."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _PLAIN = re.compile(r"(?!0x)[\w./:@%+=~-]+")
 
 
 def describe(body: bytes) -> str:
-    """What the command in `body` would do, in one line of printable characters."""
+    """Describe the encoded command in one line of printable characters."""
     try:
         return in_words(decode_command(body))
     except (ValueError, RecursionError):
@@ -53,7 +53,7 @@ def describe(body: bytes) -> str:
 
 
 def in_words(command: Command | ForClient) -> str:
-    """What `command` would do, in one line of printable characters."""
+    """Describe `command` in one line of printable characters."""
     match command:
         case Txn() | Transaction():
             return _transaction(command)
@@ -141,7 +141,7 @@ def _seconds(milliseconds: int) -> str:
 
 
 def _condition(compare: Compare | Condition) -> str:
-    """Values are not shown: they may be secret, or long."""
+    """Describe a comparison. Values are not shown, because they may be secret or long."""
     operand = compare.operand
     shown = _size(operand) if isinstance(operand, bytes) else str(operand)
     return f"{compare.subject} of {_keys(compare)} {compare.sign} {shown}"
@@ -154,8 +154,8 @@ def _listed(parts: list[str], separator: str) -> str:
 
 
 def show(key: bytes) -> str:
-    """`key` as it is if it is a plain word, in quotes if it is other printable text, else in
-    hexadecimal; shortened."""
+    """Format and shorten `key`: bare if it is a plain word, in quotes if it is other printable
+    text, and otherwise in hexadecimal."""
     try:
         text = key.decode()
     except UnicodeDecodeError:

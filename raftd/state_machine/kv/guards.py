@@ -46,7 +46,7 @@ OUTDATED = "the credentials or the rights of this client have changed"
 
 
 def concern(command: BaseCommand) -> bool:
-    """Whether `check` could refuse some part of a local user's `command`, in any state."""
+    """Return whether `check` could refuse some part of a local user's `command`, in any state."""
     if isinstance(command, Put):
         return bool(command.lease or _MAY_BE_FOR_LOCK(command.key))
     if isinstance(command, Delete):
@@ -59,8 +59,8 @@ def concern(command: BaseCommand) -> bool:
 def check(
     cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand, most: int = MAX_CHANGES
 ) -> None:
-    """Raises TooMuch if only an administrator may do `operation` now. `most`: its command is
-    refused anyway if it deletes more keys."""
+    """Raise TooMuch if only an administrator may execute `operation` now. Only `most` keys of a
+    deletion are checked, because a command that deletes more is refused anyway."""
     if isinstance(operation, Put) and operation.lease:
         _check_lease(cursor, daemon_uid, operation)
     elif isinstance(operation, (LeaseRevoke, LeaseClose)):
@@ -104,7 +104,7 @@ def check_entry(cursor: sqlite3.Cursor, wanted: OnBehalf, feature_level: int) ->
 
 
 def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:
-    """Like `check`, and also enforces the `limits` of a remote client."""
+    """Run `check`, and also enforce the `limits` of a remote client."""
     check(cursor, wanted.daemon_uid, operation, most_changes(wanted.command))
     if wanted.limits is None:
         return
@@ -128,7 +128,7 @@ def _check_client(cursor: sqlite3.Cursor, client: str, lease: int) -> None:
 
 
 def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
-    """Nobody knows yet which branch of a transaction will be done, so both count."""
+    """Check a command in advance. Both branches of a transaction count, since either may run."""
     left: list[BaseCommand] = [wanted.command]
     try:
         while left:
@@ -143,7 +143,7 @@ def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
 
 
 def _check_owner(cursor: sqlite3.Cursor, daemon_uid: int, lease: int) -> bool:
-    """Returns whether the lease exists."""
+    """Raise TooMuch if an administrator owns the lease. Otherwise return whether it exists."""
     owner = cursor.execute("SELECT uid, node FROM leases WHERE id = ?", (lease,)).fetchone()
     if owner is not None and _is_administrators(owner[0], owner[1], daemon_uid):
         raise TooMuch(Code.NOT_PERMITTED, f"lease {lease} belongs to {_WHOSE}")
@@ -166,5 +166,5 @@ def _is_administrators(uid: int, node: str, daemon_uid: int) -> bool:
 
 
 def _shown(key: bytes) -> str:
-    """Results are hashed, so this must not depend on the version of Unicode that Python knows."""
+    """Format `key` for a result, which is hashed and must not depend on the Unicode version."""
     return show(key) if key.isascii() else f"0x{key[:20].hex()}…"

@@ -34,18 +34,18 @@ from raftd.state_machine.kv.schema import MAX_REVISION, bounds, last_event_id, r
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
 MAX_FOLLOWED = 10_000
-"""Events that one answer about new changes looks at."""
+"""The maximum number of events that one query about new changes examines."""
 MAX_FOLLOWED_BYTES = 32 << 10
-"""Such an answer waits in memory until the client has taken it, and there may be many clients."""
+"""Small, because a response stays in memory until its client reads it, and clients may be many."""
 MAX_KEYS_BYTES = MAX_CHANGES * MAX_KEY_BYTES
-"""Of the keys in one answer. Only a `WideTransaction` can delete more in one revision."""
+"""The limit for the keys in one response. Only a `WideTransaction` can delete more at once."""
 MAX_LATEST = 16
 EVENT_BYTES = 64
-"""What an event takes besides key and value, about."""
+"""The approximate size of an event without its key and value."""
 FIRST_STEPS = 256
-"""Of chains, in the first round of `_earlier`."""
+"""How many steps along chains the first round of `_earlier` takes."""
 _SCAN_FACTOR = 8
-"""A scan passes so many events in the time of one step along a chain."""
+"""How many events a scan passes in the time of one step along a chain."""
 
 _EVENTS = "SELECT id, key, value, created, version, lease, uid, node, time_ms FROM events"
 _WITH_PREVIOUS = """
@@ -76,7 +76,7 @@ WITH RECURSIVE chain (event) AS (
 
 
 def history(cursor: sqlite3.Cursor, wanted: History) -> Events:
-    """An answer ends between two revisions, and not in the middle of one. Raises TooMuch."""
+    """Return a page of changes, newest first. A page never splits a revision. Raises TooMuch."""
     limit = min(wanted.limit, MAX_RANGE)
     events: list[Event] = []
     total = key_bytes = 0
@@ -98,7 +98,7 @@ def _check_keys(size: float, revision: int) -> None:
 
 
 def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...]]:
-    """The events of these keys before the revision, the newest first.
+    """Yield the events of the wanted keys before the wanted revision, newest first.
 
     Following the keys' chains passes all their newer events. Scanning back from the revision passes
     the events of other keys. The two take turns with growing effort, so a page costs little more
@@ -128,7 +128,8 @@ def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...
 
 
 def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> Followed | Trimmed:
-    """An answer has at most MAX_FOLLOWED_BYTES, or a single revision. Raises TooMuch."""
+    """Return the changes after a revision, oldest first: at most MAX_FOLLOWED_BYTES, or a single
+    revision. Raises TooMuch."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
@@ -182,7 +183,7 @@ def latest(cursor: sqlite3.Cursor, wanted: Latest, applied_index: int) -> Follow
 
 
 def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
-    """Raises TooMuch."""
+    """Return the keys that changed after a revision, up to `Keys.last`. Raises TooMuch."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
@@ -195,7 +196,7 @@ def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys
 
 
 def _reach(cursor: sqlite3.Cursor, after: int, applied_index: int) -> int:
-    """The last revision that an answer about the changes after this one looks at."""
+    """Return the last revision that a query about the changes after `after` examines."""
     statement = "SELECT id FROM events WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?"
     row = cursor.execute(statement, (last_event_id(after), MAX_FOLLOWED - 1)).fetchone()
     return applied_index if row is None else revision_of(row[0])

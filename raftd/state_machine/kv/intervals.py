@@ -25,7 +25,7 @@ VISIBLE = f"NOT (key >= x'{HIDDEN.hex()}' AND key < x'{_AFTER_HIDDEN.hex()}')"
 
 
 def between(key: bytes, end: bytes) -> tuple[str, tuple[bytes, ...]]:
-    """A condition for the keys of the interval, and its arguments."""
+    """Return an SQL condition for the keys of the interval, and its arguments."""
     if not end:
         return (f"key = ? AND {VISIBLE}" if key.startswith(HIDDEN) else "key = ?"), (key,)
     if end == NO_END:
@@ -36,7 +36,7 @@ def between(key: bytes, end: bytes) -> tuple[str, tuple[bytes, ...]]:
 
 
 def runs(keys: Sequence[bytes], key: bytes, end: bytes) -> list[tuple[int, int]]:
-    """The slices of the sorted `keys` that are in the interval. None is empty."""
+    """Return the non-empty slices of the sorted `keys` that are in the interval."""
     start = bisect_left(keys, key)
     stop = len(keys) if end == NO_END else bisect_left(keys, end or key + b"\0")
     before = start, min(stop, bisect_left(keys, HIDDEN))
@@ -45,7 +45,7 @@ def runs(keys: Sequence[bytes], key: bytes, end: bytes) -> list[tuple[int, int]]
 
 
 def common_prefix(key: bytes, end: bytes) -> bytes:
-    """What all keys of the interval begin with."""
+    """Return a prefix that all keys of the interval share."""
     if not end:
         return key
     if end == NO_END:

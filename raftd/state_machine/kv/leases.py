@@ -1,6 +1,6 @@
 """Leases in the key-value tables: what their commands do, and what a query finds.
 
-There are no clocks here. The leader decides when a lease is over, and proposes a LeaseEnd.
+There are no clocks here. The leader decides when a lease has expired, and proposes a LeaseEnd.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from raftd.state_machine.kv.queries import DirectLeases, Keys, Lease, Leased, Le
 from raftd.state_machine.state_machine import Committed
 
 FOUNDING = 0
-"""The id of a lease that a cluster made from older data begins with. While it exists, no other is
-granted, because somebody may still rely on a lease that was lost with the older cluster's last
-entries. No keys belong to it. It is closed from the beginning, so nobody can keep it alive, and
-only the leader ends it."""
+"""The id of the initial lease of a cluster that was created from older data. While it exists, no
+other lease is granted, because somebody may still rely on a lease that was lost with the older
+cluster's last entries. It has no keys. It is closed from the start, so it cannot be renewed or
+revoked; only the leader expires it."""
 FOUNDING_TTL_MS = 60_000
 FOUNDING_CLOSED = "it only delays new leases, because this cluster was made from older data"
 INDEXES_PER_MS = 10
-"""A new cluster begins at an index that is the time: see raftd.offline.founding."""
+"""The first index of a new cluster is derived from the time: see raftd.offline.founding."""
 
 _COLUMNS = "SELECT * FROM leases"
 """The last column exists only from feature level 4."""
@@ -47,7 +47,7 @@ _INSERT = (
 
 
 def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Changed:
-    """Raises TooMuch."""
+    """Execute a lease command, and return its result. Raises TooMuch."""
     match command:
         case LeaseGrant():
             return _grant(cursor, entry, command)
@@ -68,12 +68,12 @@ def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Ch
 
 
 def begin_anew(cursor: sqlite3.Cursor, first_index: int) -> None:
-    """Make a copied state the beginning of a new cluster, whose log begins at `first_index`.
+    """Turn a copied state into the initial state of a cluster whose log begins at `first_index`.
 
-    All leases end, so that nothing that their holders know is valid in the new cluster. Each ends
-    at a revision of its own, because no revision has room for the keys of all. There are enough
-    revisions between the last one of the old cluster and `first_index`. Every host that makes the
-    cluster computes the same.
+    All leases are deleted, so that nothing that their holders know is valid in the new cluster.
+    Each is deleted at its own revision, because no revision has room for the keys of all. There are
+    enough revisions between the last one of the old cluster and `first_index`. Every host that
+    creates the cluster computes the same result.
     """
     ids = [id_ for (id_,) in cursor.execute("SELECT id FROM leases ORDER BY id")]
     for revision, id_ in enumerate(ids, first_index - len(ids)):
@@ -124,7 +124,7 @@ def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Chang
 
 
 def _end(cursor: sqlite3.Cursor, entry: Committed, ids: Iterable[int]) -> bool:
-    """Delete leases and their keys, as far as these are not too many. False: there was none."""
+    """Delete leases and their keys, up to MAX_CHANGES keys. Return whether any was deleted."""
     done = 0
     existed = False
     for id_ in ids:

@@ -16,7 +16,7 @@ from raftd.state_machine.kv.schema import REVISION
 PAGE_BYTES = 256 << 10
 """A page ends with the item that brings its keys and values to this size."""
 MEASURED_BYTES = 4 << 20
-"""Of the values that one query measures. SQLite reads through a value to reach later columns."""
+"""The most value bytes that one query measures. SQLite reads a value to reach later columns."""
 
 # The left table of a LEFT JOIN is always the outer loop, so the rows keep their order.
 _LISTED = "json_each(?) AS listed LEFT JOIN events ON events.id = listed.value"
@@ -82,4 +82,4 @@ _SIZE = {
     True: _size("length(events.key)"),
     False: _size("length(events.key)", "length(events.value)"),
 }
-"""By `keys_only`."""
+"""The statement for `Measured.size`, by `keys_only`."""

@@ -4,8 +4,8 @@ Whoever wants the lock NAME puts the key NAME/ID, with its own lease. ID is the 
 hex, as in etcd's clients. The lock belongs to the oldest of these keys, and the others wait. All
 other keys under NAME/ mean nothing, so a lock may have the same name as a group of keys.
 
-The value says who this is. If N may have the lock at a time, it ends in a zero byte and N, and the
-N oldest have the lock. All must agree on N.
+The value describes the claimant. If N may hold the lock at a time, it ends in a zero byte and N,
+and the N oldest hold the lock. All must agree on N.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from raftd.state_machine.kv.queries import Claim, Claims, Locks, Queue, Queued
 from raftd.state_machine.kv.schema import bounds
 
 _IS_FOR_LOCK = "lease != 0 AND substr(key, ?) = CAST(printf('%x', lease) AS BLOB)"
-"""Is this a key of somebody who wants the lock? The argument is where the id begins in it."""
+"""Matches the keys that claim the lock. The argument is the position of the id in the key."""
 MAX_HOLDERS = 1000
 _DIGITS = 4
 _END_OF_VALUE = f"(SELECT substr(value, -{_DIGITS + 1}) FROM events WHERE id = items.event)"  # noqa: S608
@@ -38,12 +38,13 @@ def value_of(process: bytes, holders: int) -> bytes:
 
 
 def _parts_of(value: bytes) -> tuple[bytes, int]:
-    """The arguments of `value_of`."""
+    """Split a value into the arguments of `value_of`."""
     return _parts_as_released(value) if b"\0" in value else (value, 1)
 
 
 def _parts_as_released(value: bytes) -> tuple[bytes, int]:
-    """It also takes a bare number for that of the holders. Results of commands depend on this."""
+    """Split a value as released versions do: even a bare number counts as the number of holders.
+    Results of commands depend on this."""
     process, _, holders = value.rpartition(b"\0")
     if holders.isdigit() and 1 < int(holders[:_DIGITS]) <= MAX_HOLDERS and len(holders) <= _DIGITS:
         return process, int(holders)
@@ -51,8 +52,8 @@ def _parts_as_released(value: bytes) -> tuple[bytes, int]:
 
 
 class Holders:
-    """Finds the holders of locks in one state, and reads the keys of each lock only once. `most`:
-    of all locks together."""
+    """Finds the holders of locks in one state, and reads the keys of each lock only once. `most`
+    limits the keys of all locks together."""
 
     def __init__(self, cursor: sqlite3.Cursor, most: float = math.inf) -> None:
         self._cursor = cursor
@@ -61,8 +62,8 @@ class Holders:
         self._found: dict[bytes, tuple[int, set[int]]] = {}
 
     def token(self, lock: bytes, token: int) -> int:
-        """The holder's token, which is the revision that created its key; 0: nobody has the lock.
-        If several have it, `token` if it belongs to one of them. Raises TooMuch."""
+        """Return the holder's token, which is the revision that created its key, or 0 if the lock
+        is free. With several holders, return `token` if it is one of theirs. Raises TooMuch."""
         if lock not in self._found:
             self._found[lock] = self._read(lock)
         oldest, tokens = self._found[lock]
@@ -91,7 +92,7 @@ class Holders:
 
 
 def _queue(cursor: sqlite3.Cursor, lock: bytes, most: int = -1) -> list[tuple[int, int, bytes]]:
-    """Token, lease and the end of the value of each claim, the oldest first."""
+    """Return the token, the lease and the end of the value of each claim, oldest first."""
     keys, limits = bounds(lock + b"/")
     rows = cursor.execute(
         f"SELECT created, lease, {_END_OF_VALUE} FROM items WHERE {keys} AND {_IS_FOR_LOCK}"  # noqa: S608
@@ -136,7 +137,7 @@ def _claims(cursor: sqlite3.Cursor, wanted: Locks) -> Iterator[Claim]:
 
 
 def _freed(cursor: sqlite3.Cursor, name: bytes, token: int) -> int:
-    """When the last one before the holder has left, as far as the history reaches back, or 0."""
+    """Return when the last claim before the holder's was deleted, or 0 if the history has none."""
     keys, limits = bounds(name + b"/")
     (time_ms,) = cursor.execute(
         "SELECT max(time_ms) FROM events WHERE created < ?"  # noqa: S608

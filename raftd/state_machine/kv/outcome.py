@@ -1,6 +1,6 @@
-"""What a transaction did, for who asked for it: the transaction, its result, and what it has read.
+"""Builds the answer to a `Txn` from the transaction, its result, and the values that it read.
 
-`reads` says what has to be read after the transaction was applied, and `outcome` puts all together.
+`reads` returns what has to be read after the transaction was applied, and `outcome` combines them.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ _FEW = 8
 
 
 class Done(msgspec.Struct, frozen=True):
-    """What one operation did. `items` and `more`: it has read them. `deleted`: so many keys. `txn`:
-    it was a transaction."""
+    """The result of one operation: `items` and `more` for a read, the number of `deleted` keys for
+    a deletion, or `txn` for a nested transaction."""
 
     items: tuple[Item, ...] = ()
     more: bool = False
@@ -28,8 +28,8 @@ class Done(msgspec.Struct, frozen=True):
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """`failed`: the numbers of the comparisons that were false, from 0 on. `results`: one for each
-    operation of `then`, or, if a comparison was false, of `otherwise`.
+    """The result of a transaction. `failed` has the numbers of the false comparisons, from 0 on.
+    `results` has one item for each operation of `then`, or of `otherwise` if a comparison failed.
 
     `results_lost` says why `results` is empty: the transaction has changed keys, but this node
     no longer has the values that were read, for example because the history was trimmed.
@@ -46,7 +46,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 def reads(txn: Txn, decided: Decided) -> Past | None:
-    """None if the transaction has read nothing."""
+    """Return the query for the values that the transaction read, or None if it read nothing."""
     failed = iter(decided.failed)
     event = event_id(decided.revision, 0)
     found = []
@@ -61,7 +61,7 @@ def reads(txn: Txn, decided: Decided) -> Past | None:
 
 
 def outcome(txn: Txn, decided: Decided, pages: tuple[Items, ...]) -> Outcome:
-    """`pages` are the answers to `reads`."""
+    """Build the outcome of an applied transaction. `pages` are the answers to `reads`."""
     return _outcome(txn, decided.revision, iter(decided.failed), iter(decided.counts), iter(pages))
 
 

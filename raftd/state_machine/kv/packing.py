@@ -1,7 +1,7 @@
 """Keeps a large answer in memory only once: `Packed` has its rows, in encoded pages.
 
 `encode` passes these beside the answer's bytes, and `decode` puts them back into it. So they are
-never copied, and who sends them on frees each page as it goes. A `Listing` is passed the same way.
+never copied, and the sender frees each page as it goes. A `Listing` is passed the same way.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ import msgspec
 from raftd.scheduler import heap
 
 PLAIN_BYTES = 8 << 20
-"""An answer with no more is neither packed nor listed."""
+"""An answer up to this size is neither packed nor listed."""
 PAGE_BYTES = 128 << 10
 
 
 class Packed:
-    """A list of rows of one `kind`. The sizes that it is told need not be exact."""
+    """A list of rows of one `kind`, stored as encoded pages. Row sizes may be estimates."""
 
     def __init__(self, kind: Any) -> None:
         self._decode = msgspec.msgpack.Decoder(list[kind]).decode
@@ -52,7 +52,7 @@ class Packed:
         yield from self._newest
 
     def drain(self) -> Iterator[Any]:
-        """The rows for the last time: each page is freed when it has been read."""
+        """Yield the rows, and free each page as it is read. This empties the list."""
         self._pages.append(msgspec.msgpack.encode(self._newest))
         self._newest = []
         while self._pages:

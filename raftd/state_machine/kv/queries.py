@@ -45,8 +45,8 @@ class History(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Span(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """How much the next events after revision `after` are, up to the end of the revision at which
-    they are `count`, or have so many `bytes`, or took so many milliseconds."""
+    """Measure the events after revision `after`. Stop at the end of the revision at which they
+    reach `count` events or `bytes` bytes, or span `milliseconds`."""
 
     after: int
     count: int
@@ -73,11 +73,12 @@ class Following(msgspec.Struct, frozen=True, array_like=True, tag=11):
     scope: Scope | None = None
     """Takes the place of `key` and `prefix`."""
     previous_bytes: int = 0
-    """Unless 0, events have `previous`, and a revision with more bytes of these is refused."""
+    """If not 0, events include `previous`, and a revision whose previous values exceed this many
+    bytes is refused."""
 
 
 class Touched(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Which keys were changed after revision `after`?"""
+    """Asks which keys were changed after revision `after`."""
 
     after: int
 
@@ -100,21 +101,21 @@ class DirectLeases(msgspec.Struct, frozen=True, array_like=True, tag=43):
 
 
 class Locks(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """Who has this lock, or each lock, and who waits for it? With `below`, it asks for the locks
-    whose names begin with this one and a slash."""
+    """Asks for the holders and waiters of this lock, or of all locks. With `below`, it asks for the
+    locks whose names begin with this name and a slash."""
 
     lock: bytes | None = None
     below: bool = False
 
 
 class Queue(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """The same for one lock, with only what decides whose turn it is."""
+    """Like `Locks` for one lock, but returns only what decides whose turn it is."""
 
     lock: bytes
 
 
 class Vet(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """Would the guards refuse this command now? See guards.py."""
+    """Asks whether the guards would refuse this command now. See guards.py."""
 
     command: ForClient
     daemon_uid: int
@@ -179,7 +180,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Items(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """What a query found. `more`: the limit, or the size of an answer, cut the list."""
+    """The items that a query found. `more` is set if the limit or the size cap cut the list."""
 
     items: tuple[Item, ...]
     more: bool
@@ -194,13 +195,13 @@ class Rows(msgspec.Struct, frozen=True, array_like=True, tag=16):
 
 
 class Pages(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """One for each read in the past."""
+    """The answer to `Past`: one page for each of its reads."""
 
     pages: tuple[Items, ...]
 
 
 class Trimmed(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Nothing can be read from before the revision `first` any more."""
+    """The history before the revision `first` was trimmed, and can no longer be read."""
 
     first: int
 
@@ -208,7 +209,8 @@ class Trimmed(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A change of a key, by user `uid` on `node`, or by the remote `client`.
 
-    `value` None and `version` 0: it was deleted. If `lease` is not 0 then, that lease has ended."""
+    For a deletion, `value` is None and `version` is 0. If `lease` is not 0 then, the key was
+    deleted because that lease expired or was revoked."""
 
     revision: int
     key: bytes
@@ -258,10 +260,12 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`granted`: the revision that made it, for user `uid` on `node`. `closed`: why it cannot be
-    kept alive any more, or "". `age_ms` is only known for long leases. `client`: the remote
-    client that made it, or "". `privileged`: `uid` is the daemon's own user on `node`. `direct`:
-    the voters renew it, and not the leader."""
+    """A lease that user `uid` on `node` was granted at the revision `granted`.
+
+    `closed` is why it can no longer be renewed, or "". `age_ms` is only known for long leases.
+    `client` is the remote client that created it, or "". `privileged` means that `uid` is the
+    daemon's own user on `node`. A `direct` lease is renewed by the voters, not by the leader.
+    """
 
     id: int
     granted: int
@@ -276,16 +280,16 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class LeasesFound(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """In the order of their ids."""
+    """The leases that a query found, in the order of their ids."""
 
     leases: tuple[Lease, ...]
     applied_index: int
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One who has a lock since `since_ms`, or waits for it since then, after `before` others.
+    """A holder of a lock, or a waiter behind `before` others, in that role since `since_ms`.
 
-    `token` is the revision that created its key, and `process` what it says about itself."""
+    `token` is the revision that created its key, and `process` its own description of itself."""
 
     lock: bytes
     lease: int
@@ -300,22 +304,22 @@ class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Claims(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """The oldest come first."""
+    """The answer to `Locks`: the claims, oldest first."""
 
     claims: tuple[Claim, ...]
     applied_index: int
 
 
 class Queued(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Of each claim, the oldest first: the revision that created its key, its lease, and how many
-    holders it allows."""
+    """The answer to `Queue`. For each claim, oldest first, it has the revision that created its
+    key, its lease, and how many holders it allows."""
 
     claims: tuple[tuple[int, int, int], ...]
     applied_index: int
 
 
 class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Without a code of raftd.errors, the command may be done."""
+    """The answer to `Vet`. `code` is a code of raftd.errors, or empty if the command is allowed."""
 
     code: str = ""
     reason: str = ""
@@ -334,9 +338,12 @@ class Listing:
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12):
-    """Of a `Select`: `count` is before filters and limit. Of a write: the previous versions, if it
-    asked for them, and how many keys it has changed. `revision` is never that of a past state.
-    A large answer has a `listing` instead of `items`."""
+    """The result of a `Select`, or of a write in a `Transaction`.
+
+    For a `Select`, `count` is the number of keys before filters and limit. For a write, it is the
+    number of changed keys, and `items` are the previous versions if they were requested. `revision`
+    is never that of a past state. A large answer has a `listing` instead of `items`.
+    """
 
     items: tuple[Item, ...]
     count: int
@@ -346,7 +353,7 @@ class Found(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12):
 
 
 class Transacted(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """One result for each operation of the branch that was done."""
+    """The result of a `Transaction`: one result for each operation of the executed branch."""
 
     revision: int
     succeeded: bool
@@ -400,5 +407,5 @@ _RANGE = encode(Range(b""))[:2]
 
 
 def is_range(query: bytes) -> bool:
-    """In msgpack, a query begins with the byte of an array, and then its tag."""
+    """Return whether `query` is a `Range`. In msgpack, its array byte and its tag come first."""
     return query.startswith(_RANGE)

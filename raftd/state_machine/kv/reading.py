@@ -71,7 +71,7 @@ def range_(cursor: sqlite3.Cursor, wanted: Range, applied_index: int) -> Items:
 
 
 def measure(cursor: sqlite3.Cursor, wanted: Read) -> tuple[int, int]:
-    """How many items `wanted` finds now, and how many bytes they are."""
+    """Return the number and the size in bytes of the items that `wanted` would find now."""
     if isinstance(wanted, Get):
         row = cursor.execute(_GET_SIZE, (wanted.key,)).fetchone()
         return (0, 0) if row is None else (1, row[0] + _ITEM_BYTES)
@@ -81,7 +81,7 @@ def measure(cursor: sqlite3.Cursor, wanted: Read) -> tuple[int, int]:
 
 
 def past(cursor: sqlite3.Cursor, wanted: Past, applied_index: int) -> Pages | Trimmed:
-    """Each read finds what there was after the event with its number."""
+    """Run each read on the state after the event whose id is paired with it."""
     first = trimmed(cursor)
     if any(event < last_event_id(first) for event, _ in wanted.reads) and first:
         return Trimmed(first)
@@ -118,7 +118,7 @@ def _limit(wanted: Read) -> int:
 
 
 def _page(rows: Iterable[tuple[int, T]], wanted: Read) -> tuple[list[T], bool, int]:
-    """What fits into an answer, whether there is more, and its size."""
+    """Return the rows that fit into an answer, whether there are more, and their size."""
     limit = _limit(wanted)
     found: list[T] = []
     total = 0
@@ -133,7 +133,7 @@ def _page(rows: Iterable[tuple[int, T]], wanted: Read) -> tuple[list[T], bool, i
 def _rows_at(
     cursor: sqlite3.Cursor, keys: str, limits: tuple[bytes, ...], event: int
 ) -> Iterator[Row]:
-    """The versions that there were after `event`, in the order of the keys."""
+    """Yield the versions that were current after `event`, in the order of the keys."""
     inner = cursor.connection.cursor()
     heads = cursor.execute(
         f"SELECT key, event FROM deletions WHERE {keys} AND event > ?"  # noqa: S608
@@ -143,7 +143,7 @@ def _rows_at(
     last = None
     for key, head in heads:
         if key == last:
-            continue  # it was made anew: what counts is the first deletion after `event`
+            continue  # it was recreated: only the first deletion after `event` counts
         last = key
         row = inner.execute(_BACK, (head, event)).fetchone()
         if row is not None:

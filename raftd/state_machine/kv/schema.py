@@ -7,7 +7,7 @@
 * `items` points from each key that exists to its newest event, which has the value. It repeats the
   key's lease, and the index `leased` finds the keys of a lease. It has no rows for other keys.
 * `deletions` has each event that deleted a key: the past of a key that is gone begins there, and so
-  does what it was before it was deleted and made anew.
+  does its past from before it was deleted and recreated.
 * `trimmed` has one row, or none: the revision up to which the history was trimmed. The states after
   this revision, and after each later one, can still be read.
 * `leases` has each lease that exists. A key never has another one: when a lease ends, its keys are
@@ -72,12 +72,12 @@ UPGRADES: Mapping[int, Sequence[str]] = {
 
 
 def event_id(revision: int, position: int) -> int:
-    """Position 0: before all changes of the revision."""
+    """Return the id of an event. Position 0 is before all changes of the revision."""
     return (revision << _POSITION_BITS) + position
 
 
 def last_event_id(revision: int) -> int:
-    """No event of the revision has a larger one."""
+    """Return the largest id that an event of this revision can have."""
     return (min(revision, MAX_REVISION) << _POSITION_BITS) + _POSITIONS
 
 
@@ -86,7 +86,7 @@ def revision_of(event: int) -> int:
 
 
 def bounds(prefix: bytes, after: bytes | None = None) -> tuple[str, tuple[bytes, ...]]:
-    """A condition for keys that start with `prefix` and sort behind `after`, and its arguments."""
+    """Return an SQL condition, and its arguments, for the keys with `prefix` after `after`."""
     # One lower bound only: given two, SQLite may seek to the smaller one and walk from there.
     if after is None or after < prefix:
         condition, limits = "key >= ?", (prefix,)

@@ -5,7 +5,7 @@ cut short. A large one has a `Listing` in place of the items of each read, and t
 those page by page (listings.py).
 
 A key's versions are a chain from a `head`: its row in `items`, or in `deletions` if it was deleted
-later. A key that was deleted and made anew has several chains. Of those that had not ended at some
+later. A key that was deleted and recreated has several chains. Of those that had not ended at some
 event, at most one reaches back to it.
 """
 
@@ -37,13 +37,13 @@ from raftd.state_machine.kv.reading import Row
 from raftd.state_machine.kv.schema import REVISION, last_event_id, revision_of
 
 MAX_BYTES = 64 << 20
-"""Of values that have to be in memory together: to sort them, or as one revision of a watch."""
+"""The limit for values that must be in memory together: to sort, or as one revision of a watch."""
 MAX_KEYS = 1 << 23
-"""Of one answer. Its listings then take 64 MiB, which a listener's budget counts."""
+"""The most keys in one answer. Its listings then take 64 MiB, which a listener's budget counts."""
 MAX_SORTED_KEYS = 1 << 19
-"""Of a read that is not in the order of its keys. SQLite copies them to sort them."""
+"""The most keys in a read that is not sorted by key. SQLite copies them to sort them."""
 ITEM_BYTES = 128
-"""What an item counts besides its key and value."""
+"""The size that is counted for an item in addition to its key and value."""
 MAX_SECONDS = 2.0
 """CPU time after which a transaction begins no further read, because others wait for the thread."""
 
@@ -71,7 +71,7 @@ _FILTERS = {
 def answer(
     cursor: sqlite3.Cursor, wanted: Select | Transaction | Recall, applied_index: int
 ) -> Found | Transacted | Recalled | Measured | Trimmed:
-    """Raises TooMuch."""
+    """Answer a query with items, or with listings if they are too large. Raises TooMuch."""
     if isinstance(wanted, Recall) and wanted.listed:
         return listings.answer(cursor, wanted.listed, applied_index)
     try:
@@ -117,7 +117,7 @@ class _Reader:
         return self.read(wanted, last_event_id(wanted.revision) if wanted.revision > 0 else None)
 
     def read(self, wanted: Select, event: int | None) -> Found:
-        """In the state after `event`, or in the newest."""
+        """Read from the state after `event`, or from the newest state if that is None."""
         if thread_time() > self._deadline:
             reason = f"the reads of this transaction take more than {MAX_SECONDS:g} s"
             raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: read less at a time")
@@ -127,7 +127,7 @@ class _Reader:
         return self._find(search, wanted)
 
     def _find(self, search: _Search, wanted: Select) -> Found:
-        """Raises _TooLarge."""
+        """Fetch the items. Raises _TooLarge."""
         limit = _limit(wanted, PLAIN_BYTES // ITEM_BYTES + 2)
         items: list[Item] = []
         more = False
@@ -184,7 +184,7 @@ class _Search:
             self._arguments |= {"at": event, "revision": revision_of(event)}
 
     def count(self) -> int:
-        """All keys of the interval, whatever the filters say."""
+        """Count the keys of the interval, ignoring the filters."""
         counts = (f"(SELECT count(*) FROM {heads} WHERE {which})" for heads, which in self._heads())  # noqa: S608
         return int(self._execute(f"SELECT {' + '.join(counts)}").fetchone()[0])
 
@@ -222,7 +222,7 @@ class _Search:
             raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: sort fewer keys")
 
     def _heads(self) -> list[tuple[str, str]]:
-        """Tables, and conditions for their rows, that give one head for each key."""
+        """Return the tables, with conditions for their rows, that give one head for each key."""
         if not self._is_past:
             return [("items AS head", self._keys)]
         return [
@@ -243,6 +243,7 @@ class _Search:
 
 
 def _existed(table: str) -> str:
-    """A transaction reads between the events of its revision. Only there must the chain tell."""
+    """Return an SQL condition for keys that existed at the event `:at`. Only a key that was created
+    in the same revision needs its chain, since a transaction reads between its own events."""
     created = f"{table}.created"
     return f"({created} < :revision OR {created} = :revision AND {_VERSION_THEN} > 0)"

@@ -90,7 +90,7 @@ class KeyValueTables:
         self._changes = Changes()
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
-        """Returns an encoded `Result`."""
+        """Execute the command, and return an encoded `Result`."""
         if entry.is_first_release:
             return first_release.apply(cursor, entry.index, entry.body or b"")
         return encode(self._apply(cursor, entry))
@@ -100,11 +100,11 @@ class KeyValueTables:
         return self._changes.copied_bytes
 
     def knows(self, body: bytes) -> bool:
-        """In msgpack, a command begins with the byte of a short array, and then its tag."""
+        """Check the first two bytes of `body`: in msgpack, a short array, and the command's tag."""
         return body[1:2] in _TAGS and 0x90 < body[0] <= 0x9F
 
     def query(self, cursor: sqlite3.Cursor, query: bytes, applied_index: int) -> bytes:
-        """`query` is an encoded `Query`. Returns an encoded `Answer`."""
+        """Run an encoded `Query`, and return an encoded `Answer`."""
         try:
             wanted: Query = decode_query(query)
         except (ValueError, RecursionError) as error:
@@ -117,7 +117,7 @@ class KeyValueTables:
             return encode(Unanswered(error.code, str(error)))
 
     def is_quick(self, query: bytes) -> bool:
-        """In msgpack, a query begins with the byte of an array, and then its tag."""
+        """Recognize a quick query by its tag, which follows the array byte in msgpack."""
         return query[1:2] in _QUICK or query[1:3] in _QUICK_PAST
 
     def describe(self, body: bytes) -> str:
@@ -176,7 +176,7 @@ class KeyValueTables:
             return Refused(str(error))
 
     def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
-        """Raises TooMuch."""
+        """Execute a command with the rights of its user or remote client. Raises TooMuch."""
         command, guard = wanted.command, None
         if wanted.client:
             guards.check_entry(cursor, wanted, entry.feature_level)
@@ -202,7 +202,7 @@ class KeyValueTables:
         entry: Committed,
         command: Put | Delete | Txn | Trim | Compact | LeaseCommand,
     ) -> Result:
-        """Raises TooMuch."""
+        """Execute a command without any check of rights. Raises TooMuch."""
         match command:
             case Put() if 0 < len(command.key) <= MAX_KEY_BYTES:
                 done = self._changes.put(cursor, entry, 0, command)
@@ -222,7 +222,7 @@ class KeyValueTables:
 
 
 def _is_plain_put(command: object) -> TypeGuard[Put]:
-    """Whether it is a put that nothing can refuse. It takes a short path."""
+    """Return whether `command` is a put that cannot be refused, and may take the fast path."""
     if type(command) is not Put or guards.concern(command):
         return False
     return 0 < len(command.key) <= MAX_KEY_BYTES

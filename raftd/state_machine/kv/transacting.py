@@ -1,4 +1,4 @@
-"""Transactions on intervals of keys: `run` applies one, `reads` and `outcome` make its answer.
+"""Transactions on intervals of keys: `run` applies one, `reads` and `outcome` build its answer.
 
 `run` only compares and changes. The node that was asked finds the rest in the history afterwards
 (selecting.py), so the other nodes pay nothing for a large read.
@@ -38,7 +38,8 @@ from raftd.state_machine.state_machine import Committed
 
 MAX_COMPARED_KEYS = 250_000
 MAX_STORED_BYTES = 16 << 20
-"""Of stored values that one transaction compares or keeps. Results depend on both limits."""
+"""The most bytes of stored values that one transaction compares or keeps. Results depend on both
+limits."""
 _FEW = 8
 _COLUMNS = {
     "value": "(SELECT value FROM events WHERE id = event)",
@@ -58,15 +59,15 @@ Failed = tuple[tuple[int, ...], ...]
 
 
 class Effort:
-    """What a transaction may still look at. Its size says nothing about that, and all later writes
-    wait for it."""
+    """The remaining work budget of a transaction. The size of a transaction does not bound its
+    work, and all later writes wait for it."""
 
     def __init__(self) -> None:
         self.keys = MAX_COMPARED_KEYS
         self._bytes = MAX_STORED_BYTES
 
     def spend(self, keys: int, size: int) -> None:
-        """Raises TooMuch."""
+        """Charge `keys` keys and `size` bytes. Raises TooMuch if that exceeds the budget."""
         self.keys -= keys
         self._bytes -= size
         if self.keys < 0 or self._bytes < 0:
@@ -78,7 +79,7 @@ class Effort:
 
 
 def parts(txn: Transaction) -> Iterator[Condition | Step]:
-    """Everything in both branches, at any depth."""
+    """Yield all comparisons and operations of both branches, at any depth."""
     yield from txn.compare
     for each in (*txn.then, *txn.otherwise):
         if isinstance(each, Transaction):
@@ -88,8 +89,8 @@ def parts(txn: Transaction) -> Iterator[Condition | Step]:
 
 
 def is_compare_and_put(txn: Transaction) -> bool:
-    """Whether `txn` is valid, and says: "if a key has this version or revision, put a key; or else
-    do nothing, or get a key". Most transactions do, so they get a short path."""
+    """Return whether `txn` is valid and means: "if a key has this version or revision, put a key;
+    else do nothing, or get a key". Most transactions have this form, so it has a fast path."""
     if len(txn.compare) != 1 or len(txn.then) != 1 or len(txn.otherwise) > 1:
         return False
     (condition,), (put,) = txn.compare, txn.then
@@ -118,8 +119,8 @@ def _steps(txn: Transaction, has_failed: Callable[[Transaction], object]) -> Ite
 
 
 def decide(cursor: sqlite3.Cursor, txn: Transaction, effort: Effort) -> tuple[Failed, list[Step]]:
-    """The first false comparison of each transaction that is reached, and the operations to do.
-    Raises TooMuch."""
+    """Evaluate the comparisons. Return the first false one of each transaction that is reached,
+    and the operations to execute. Raises TooMuch."""
     failed: list[tuple[int, ...]] = []
 
     def compare(each: Transaction) -> tuple[int, ...]:
@@ -153,7 +154,7 @@ def run(
     changes: Changes,
     guard: Guard | None = None,
 ) -> Decided | Invalid:
-    """Do `txn`, or nothing. Raises TooMuch: as in etcd, first for puts, and then for reads."""
+    """Execute `txn` atomically. Raises TooMuch: as in etcd, first for puts, and then for reads."""
     if is_compare_and_put(txn) and _put_if_equal(cursor, entry, txn, changes, guard):
         return Decided(entry.index, ((),), (1,))
     if (problem := problem_with(txn)) is not None:
@@ -187,7 +188,7 @@ def _put_if_equal(
     changes: Changes,
     guard: Guard | None,
 ) -> bool:
-    """The short path. Returns False, and has done nothing, if the comparison fails."""
+    """Execute the fast path. Return False, without any change, if the comparison fails."""
     (condition,), (assign,) = txn.compare, txn.then
     assert isinstance(assign, Assign)
     row = cursor.execute(_NUMBER_OF_KEY[condition.subject], (condition.key,)).fetchone()
@@ -225,7 +226,7 @@ def _write(
     changes: Changes,
     most: int,
 ) -> int:
-    """Returns how many keys it has changed."""
+    """Execute one write, and return how many keys it changed. Raises TooMuch."""
     count = 1
     if isinstance(write, Put):
         changes.put(cursor, entry, done, write)
@@ -238,7 +239,7 @@ def _write(
 
 
 def reads(txn: Transaction, decided: Decided) -> Recall | None:
-    """What `outcome` needs, if anything."""
+    """Return the query for the values that `outcome` needs, or None if it needs none."""
     failed = iter(decided.failed)
     event = event_id(decided.revision, 0)
     found = []
@@ -253,7 +254,7 @@ def reads(txn: Transaction, decided: Decided) -> Recall | None:
 
 
 def outcome(txn: Transaction, decided: Decided, found: Iterable[Found]) -> Transacted:
-    """`found` are the answers to `reads`."""
+    """Build the answer to an applied transaction. `found` are the answers to `reads`."""
     return _outcome(txn, decided.revision, iter(decided.failed), iter(decided.counts), iter(found))
 
 

@@ -1,7 +1,7 @@
-"""Transactions: `run` does one in the key-value tables.
+"""Transactions: `run` executes one in the key-value tables.
 
-First all comparisons are made, which decide on the operations. Then these are done in their order.
-If one of them is too much, all are undone.
+All comparisons are evaluated first, and select the operations. These are then executed in order.
+If one of them is refused, all are rolled back.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from raftd.state_machine.state_machine import Committed
 MAX_KEY_BYTES = 4096
 KEY_PROBLEM = f"a key has 1 to {MAX_KEY_BYTES} bytes"
 MAX_DEPTH = 8
-"""Transactions inside transactions."""
+"""The maximum nesting depth of transactions."""
 TOO_DEEP = f"at most {MAX_DEPTH} transactions can be inside each other"
 TOO_LONG = f"a transaction has at most {MAX_OPERATIONS} comparisons and operations"
 MAX_LOCK_KEYS = 5 * MAX_CHANGES
-"""Keys under the names of all locks that one transaction compares."""
+"""The limit for the keys under the names of all locks that one transaction compares."""
 Guard = Callable[[BaseCommand], None]
 SIGNS: Mapping[Sign, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
@@ -59,8 +59,8 @@ _FIND = "SELECT version, created, event, lease FROM items WHERE key = ?"
 
 
 def branch(txn: Txn, failed: Callable[[Txn], tuple[int, ...]]) -> Iterator[Change | Read]:
-    """The operations that are done, in their order. `failed` is asked for the numbers of the false
-    comparisons of `txn`, and then of each transaction inside it that is reached."""
+    """Yield the operations to execute, in order. `failed` is called for the numbers of the false
+    comparisons of `txn`, and then of each nested transaction that is reached."""
     for each in txn.otherwise if failed(txn) else txn.then:
         if isinstance(each, Txn):
             yield from branch(each, failed)
@@ -76,7 +76,7 @@ def run(
     guard: Guard | None = None,
     most_lock_keys: float = math.inf,
 ) -> Decided | Invalid:
-    """Do `txn`, or nothing. `guard` sees each operation before it is done. Raises TooMuch."""
+    """Execute `txn` atomically. `guard` is called before each operation. Raises TooMuch."""
     if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     failed: list[tuple[int, ...]] = []
@@ -130,7 +130,7 @@ def _do_all(
     changes: Changes,
     guard: Guard | None,
 ) -> tuple[int, ...]:
-    """Returns how many keys each operation has changed."""
+    """Execute the operations, and return how many keys each one changed. Raises TooMuch."""
     counts = []
     done = found = size = 0
     for each in operations:
@@ -170,7 +170,7 @@ def _do_all(
 
 
 def problem_with(txn: Txn | Transaction) -> str | None:
-    """What makes `txn` invalid, whatever the store contains."""
+    """Return why `txn` is invalid regardless of the store's contents, or None."""
     count, depth = 0, 0
     level = [txn]
     while level:
@@ -202,7 +202,7 @@ def _problem_of(part: object) -> str | None:
 
 
 def _changes_twice(operations: list[Change | Read]) -> bool:
-    """Two deletions of one key do no harm: the second one has no effect."""
+    """Return whether a key is changed twice. Two deletions of one key do not count."""
     puts = [each.key for each in operations if isinstance(each, Put)]
     if not puts or len(operations) == 1:
         return False
@@ -241,6 +241,6 @@ def _is_true(cursor: sqlite3.Cursor, compare: Compare, holders: locks.Holders) -
 
 
 def _beginning(cursor: sqlite3.Cursor, event: int, size: int) -> bytes:
-    """Enough of a value to compare it with one that is shorter than `size`."""
+    """Return the first `size` bytes of a value, which suffice to compare it with a shorter one."""
     statement = "SELECT substr(value, 1, ?) FROM events WHERE id = ?"
     return cursor.execute(statement, (size, event)).fetchone()[0] or b""

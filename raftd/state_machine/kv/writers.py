@@ -1,4 +1,4 @@
-"""Who made an event or a lease, in the columns `uid` and `node`: `stored` and `parts`.
+"""Encodes who created an event or a lease in the columns `uid` and `node`: `stored` and `parts`.
 
     uid       node
     1000      node1            a local user of that node
@@ -15,7 +15,7 @@ ROOT = 0
 NO_USER = 2**32 - 1
 """(uid_t) -1, which Linux gives to no user."""
 IMPORTED = "(imported)"
-"""The client of what was imported from etcd, where leases have no owner."""
+"""The client name for data that was imported from etcd, where leases have no owner."""
 
 
 def is_administrator(uid: int, daemon_uid: int) -> bool:
@@ -23,11 +23,11 @@ def is_administrator(uid: int, daemon_uid: int) -> bool:
 
 
 def stored(node: str, client: str = "") -> str:
-    """The column `node` for a remote client, or, without one, for the daemon's user."""
+    """Return the column `node` for a remote client, or, without one, for the daemon's user."""
     return f"{node}/{client}"
 
 
 def parts(column: str) -> tuple[str, str, bool]:
-    """The node, the remote client or "", and whether it was the daemon's user."""
+    """Split the column into the node, the remote client or "", and whether it is the daemon's."""
     node, slash, client = column.partition("/")
     return node, client, bool(slash) and not client
