@@ -25,7 +25,7 @@ def start_leading(state: State, now: float) -> None:
     state.leader = state.name
     state.votes = {}
     term = state.current_term
-    state.note(f"leads term {term}", "info", event="leader-changed", peer=state.name)
+    state.note(f"became leader in term {term}", "info", event="leader-changed", peer=state.name)
     state.progress = {peer: Progress(state.log.last_index + 1, now) for peer in state.peers}
     state.pacing = Pacing()
     state.promised_index = 0
@@ -182,7 +182,9 @@ def _matched(
 ) -> None:
     if match_index > state.log.last_index:
         state.note(
-            f"ignores a response from {peer}: there is no entry {match_index} to confirm", "warning"
+            f"ignored a response from {peer}: it acknowledges entry {match_index}, which does not"
+            " exist",
+            "warning",
         )
         return
     progress.matched(match_index)
@@ -199,7 +201,7 @@ def _rejected(
         if response.request_id == progress.sure_id and progress.match_index > 0:
             if not progress.has_lost:
                 state.note(
-                    f"sees that {peer} has lost entries that it had acknowledged, up to {sent}",
+                    f"detected that {peer} has lost acknowledged entries, up to index {sent}",
                     "error",
                 )
             progress.has_lost = progress.paused = True
@@ -226,7 +228,7 @@ def unanswered(state: State, peer: str, request_id: int) -> None:
         progress.lost()
         progress.probe(min(progress.in_flight.values()) + 1)
     progress.paused = True
-    state.detail("got no answer from %s; pauses until the next heartbeat", peer)
+    state.detail("got no response from %s; pauses until the next heartbeat", peer)
 
 
 def advance_commit_index(state: State) -> None:
@@ -269,7 +271,8 @@ def handle_request(state: State, now: float, sender: str, request: AppendEntries
         return
     if request.term == state.current_term and state.role is LEADER:
         state.note(
-            f"refuses {sender}, which claims to lead the same term {request.term}", "warning"
+            f"rejected {sender}, which also claims to be the leader in term {request.term}",
+            "warning",
         )
         _refuse(state, sender, request)
         return
@@ -338,7 +341,7 @@ def _contradicts(state: State, sender: str, index: int, term: int) -> bool:
         state.contradiction = (
             f"entry {index} differs from {sender}, the leader (term {known} here, {term} there)"
         )
-        state.note(f"refuses {sender}: {state.contradiction}", "error")
+        state.note(f"rejected the entries of {sender}: {state.contradiction}", "error")
     return True
 
 
@@ -346,7 +349,7 @@ def _follow_commit(state: State, index: int) -> None:
     """Figure 2: "set commit_index = min(leader_commit, index of last new entry)"."""
     if index > state.commit_index:
         state.commit_index = index
-        state.detail("knows %d as committed in term %d", index, state.current_term)
+        state.detail("learns that entry %d is committed in term %d", index, state.current_term)
 
 
 def _conflict(state: State, sender: str, request: AppendEntriesRequest) -> None:

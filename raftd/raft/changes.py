@@ -149,7 +149,9 @@ def target(members: Configuration, change: Change, index: int) -> Configuration:
         case _:
             assert_never(change)
     if not draft.voters:
-        raise ChangeRefused(f"{', '.join(members.voters)} is the last voter: a cluster needs one")
+        raise ChangeRefused(
+            f"{', '.join(members.voters)} is the last voter: a cluster needs at least one"
+        )
     return draft.finish()
 
 
@@ -164,19 +166,19 @@ def _add(draft: _Draft, members: Configuration, change: AddMember, index: int) -
 def _promote(draft: _Draft, members: Configuration, change: PromoteMember) -> None:
     _demand(members, change.name)
     if change.name in members.voters:
-        raise NothingToDo(f"{change.name} is a voter already")
+        raise NothingToDo(f"{change.name} is already a voter")
     keys = members.keys.get(change.name)
     if keys is not None and len(members.voters) == 1 and not keys.promote_alone:
         draft.keys[change.name] = msgspec.structs.replace(keys, promote_alone=True)
     elif change.name in members.promotions:
-        raise NothingToDo(f"{change.name} is going to be a voter when it has caught up")
+        raise NothingToDo(f"{change.name} will become a voter when it has caught up")
     draft.promotions.setdefault(change.name, "")
 
 
 def _demote(draft: _Draft, members: Configuration, change: DemoteMember) -> None:
     _demand(members, change.name)
     if change.name not in members.voters and change.name not in members.promotions:
-        raise NothingToDo(f"{change.name} is a learner already")
+        raise NothingToDo(f"{change.name} is already a learner")
     draft.promotions.pop(change.name, None)
     draft.voters.discard(change.name)
     draft.learners.add(change.name)
@@ -186,7 +188,7 @@ def _set_address(draft: _Draft, members: Configuration, change: SetAddress) -> N
     _demand(members, change.name)
     _demand_free(members, change.name, change.address)
     if members.addresses.get(change.name) == change.address:
-        raise NothingToDo(f"{change.name} has that address already")
+        raise NothingToDo(f"{change.name} already has that address")
     draft.addresses[change.name] = change.address
 
 
@@ -195,10 +197,10 @@ def _replace(draft: _Draft, members: Configuration, change: ReplaceMember, index
     if change.by == change.name:
         raise ChangeRefused(
             f"a member cannot replace itself: remove {change.name}, then add it again, or give the"
-            " new one another name"
+            " new member another name"
         )
     if change.name in members.promotions.values():
-        raise ChangeRefused(f"{change.name} is being replaced already")
+        raise ChangeRefused(f"{change.name} is already being replaced")
     _demand_new(members, change.by)
     _demand_free(members, change.name, change.address)
     draft.admit(change.by, change.address, index, change.token)
@@ -258,7 +260,7 @@ def _demand(members: Configuration, name: str) -> None:
 def _demand_new(members: Configuration, name: str) -> None:
     if name in members.members:
         raise ChangeRefused(
-            f"{name} is a member already; if its data is lost, first remove it, then add it again"
+            f"{name} is already a member; if its data is lost, first remove it, then add it again"
         )
 
 

@@ -19,7 +19,7 @@ def send_chunk(state: State, now: float, peer: str, progress: Progress) -> None:
     if progress.snapshot_index != snapshot.last_included_index:
         progress.snapshot_index = snapshot.last_included_index
         progress.snapshot_offset = 0
-        state.note(f"sends {peer} the snapshot up to {progress.snapshot_index}", "info")
+        state.note(f"is sending {peer} a snapshot up to index {progress.snapshot_index}", "info")
     offset = progress.snapshot_offset
     request = InstallSnapshotRequest(
         state.current_term,
@@ -57,7 +57,7 @@ def handle_response(
         progress.matched(min(response.last_included_index, state.log.last_index))
         progress.probe(progress.match_index + 1)
         state.note(
-            f"has brought {sender} to entry {progress.match_index} with the snapshot", "info"
+            f"finished sending {sender} a snapshot up to index {progress.match_index}", "info"
         )
     elif response.last_included_index == progress.snapshot_index:
         progress.snapshot_offset = min(response.next_offset, state.snapshot.size)
@@ -116,7 +116,7 @@ def _install(state: State, request: InstallSnapshotRequest) -> None:
     state.snapshot = metadata
     state.snapshot_to_install = metadata
     state.commit_index = index
-    state.note(f"installs the snapshot up to {index} of term {term}", "info")
+    state.note(f"is installing a snapshot up to index {index} (term {term})", "info")
 
 
 def _respond(

@@ -61,7 +61,7 @@ def changed(members: Configuration, change: KeyChange) -> dict[str, MemberKeys]:
     match change:
         case NewToken():
             if old.certificates:
-                raise ChangeRefused(f"{change.name} has joined already")
+                raise ChangeRefused(f"{change.name} has already joined")
             new = replace(old, token=change.token)
         case UseToken():
             new = _joined(old, change)
@@ -81,7 +81,7 @@ def invited(members: Configuration, token: Token | None) -> MemberKeys | None:
     if token is None:
         if members.keys:
             raise ChangeRefused(
-                "hosts join this cluster with a token: give the address as HOST or HOST:PORT"
+                "hosts join this cluster with a token: specify the address as HOST or HOST:PORT"
             )
         return None
     if not members.keys:
@@ -97,11 +97,11 @@ def invited(members: Configuration, token: Token | None) -> MemberKeys | None:
 def _joined(old: MemberKeys, change: UseToken) -> MemberKeys:
     token, again = old.token, f"run `raftctl members token {change.name}` on a member"
     if token is None or token.hash != change.hash:
-        raise ChangeRefused(f"a newer token has replaced this one; use that, or {again}")
+        raise ChangeRefused(f"a newer token has replaced this one; use the newer one, or {again}")
     if change.certificate in old.certificates:
-        raise NothingToDo(f"{change.name} has joined already")
+        raise NothingToDo(f"{change.name} has already joined")
     if old.certificates:
-        raise ChangeRefused(f"this token was used from {token.used_from}, with another key")
+        raise ChangeRefused(f"this token was already used from {token.used_from}, with another key")
     if not token.is_valid(change.now_ms):
         raise ChangeRefused(f"this token has expired; {again}")
     used = replace(token, used_ms=change.now_ms, used_from=change.origin)
@@ -121,7 +121,7 @@ def _renewed(old: MemberKeys, change: SetCertificates) -> MemberKeys:
 def _renewing(members: Configuration, change: RenewKeys) -> dict[str, MemberKeys]:
     if change.first:
         if members.keys:
-            raise NothingToDo("the members have their own keys already, or are making them")
+            raise NothingToDo("the members already have their own keys, or are generating them")
         return dict.fromkeys(members.members, MemberKeys((AUTHORITY,)))
     if not members.keys:
         raise ChangeRefused(f"{NO_OWN_KEYS}: see `raftctl members own-keys --help`")

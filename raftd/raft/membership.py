@@ -29,7 +29,7 @@ def under_way(state: View) -> str | None:
         return f"{state.name} has not committed an entry of its own term yet"
     index, members = state.configurations[-1]
     if members.is_joint or index > state.commit_index:
-        return f"the change of members in entry {index} is still under way"
+        return f"the membership change in entry {index} is still in progress"
     return None
 
 
@@ -59,7 +59,7 @@ def go_on(state: State, now: float) -> None:
         new = reduce(changes.promoted, names, members)
         if names and not unaware(state, new):
             for each in names:
-                state.note(f"promotes {each}, which has caught up", "info")
+                state.note(f"is promoting {each}, which has caught up", "info")
             _adopt(state, now, changes.first_step(members, new))
             return
 
@@ -113,7 +113,7 @@ def _adopt(state: State, now: float, members: Configuration) -> int:
     """Append a configuration, which takes effect at once: "once a given server adds the new
     configuration entry to its log, it uses that configuration for all future decisions"."""
     index = append_entries.append(state, EntryType.CONFIGURATION, (encode(members),), members)
-    text = f"appends members {describe(members)} as entry {index}"
+    text = f"appended membership entry {index}: {describe(members)}"
     state.note(text, "info", event="member-changed")
     for name in state.peers:
         if name not in state.progress:

@@ -146,10 +146,10 @@ class Raft:
         have this term. Raises NotLeader, Busy.
         """
         self._now = now
-        state = self._leading("hands leadership over")
+        state = self._leading("is transferring leadership")
         uncommitted_bytes = state.uncommitted_bytes
         if uncommitted_bytes > state.settings.max_uncommitted_bytes:
-            raise Busy(f"{uncommitted_bytes} bytes wait to be committed")
+            raise Busy(f"{uncommitted_bytes} bytes are waiting to be committed")
         return append_entries.append(state, kind, payloads), state.current_term
 
     def change_membership(self, now: float, change: Change) -> tuple[int, int]:
@@ -159,7 +159,7 @@ class Raft:
         Busy, ChangeRefused.
         """
         self._now = now
-        state = self._leading("hands leadership over")
+        state = self._leading("is transferring leadership")
         if (reason := membership.under_way(state)) is not None:
             raise Busy(f"{reason}: one change at a time")
         return membership.begin(state, now, change), state.current_term
@@ -235,15 +235,15 @@ class Raft:
         TransferRefused.
         """
         self._now = now
-        state = self._leading("already hands leadership over")
+        state = self._leading("is already transferring leadership")
         if target is None:
             target = self._best_successor(now)
         if target == state.name:
-            raise TransferRefused(f"{target} already leads")
+            raise TransferRefused(f"{target} is already the leader")
         if target not in state.configuration.voters:
             raise TransferRefused(f"{target} is not a voter")
         state.transfer = Transfer(target, now + state.settings.election_timeout[0], resign=resign)
-        state.note(f"hands leadership of term {state.current_term} to {target}", "info")
+        state.note(f"is transferring leadership to {target} in term {state.current_term}", "info")
         return target
 
     def set_may_lead(self, now: float, may_lead: bool) -> None:
@@ -392,7 +392,7 @@ class Raft:
         try:
             self.transfer_leadership(now, resign=True)
         except (NotLeader, TransferRefused) as error:
-            state.detail("gives up without handing over: %s", error)
+            state.detail("steps down without a leadership transfer: %s", error)
             become_follower(state, now, state.current_term, None)
 
     def _best_successor(self, now: float) -> str:
@@ -407,7 +407,7 @@ class Raft:
             and state.ranks.get(peer, 1) > 0
         ]
         if not candidates:
-            raise TransferRefused("no other voter answers")
+            raise TransferRefused("no other eligible voter responds")
         return max(candidates)[2]
 
 

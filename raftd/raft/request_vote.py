@@ -28,7 +28,7 @@ def start_election(state: State, now: float, *, transfer: bool = False) -> None:
     state.voted_for = state.name
     state.reset_election_deadline(now)
     state.votes = {}
-    state.note(f"is candidate in term {state.current_term}", "info")
+    state.note(f"became candidate in term {state.current_term}", "info")
     _ask(state, state.current_term, pre_vote=False, transfer=transfer)
 
 

@@ -18,9 +18,9 @@ def become_follower(state: State, now: float, term: int, leader: str | None) -> 
     if state.role is Role.LEADER:
         _stop_leading(state)
     if state.role is not Role.FOLLOWER:
-        state.note(f"is follower in term {term}", "info")
+        state.note(f"became follower in term {term}", "info")
     if leader is not None and leader != state.leader:
-        text = f"follows {leader} in term {term}"
+        text = f"follows leader {leader} in term {term}"
         state.note(text, "info", event="leader-changed", peer=leader)
         state.abstains_until = -math.inf
     state.role = Role.FOLLOWER

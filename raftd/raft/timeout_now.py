@@ -32,10 +32,10 @@ def handle_request(state: State, now: float, sender: str, request: TimeoutNowReq
     )
     state.respond(sender, TimeoutNowResponse(state.current_term, request.request_id))
     if stands:
-        state.note(f"was asked by {sender} to lead", "info")
+        state.note(f"is campaigning: {sender} is transferring leadership to it", "info")
         request_vote.start_election(state, now, transfer=True)
     else:
-        state.detail("does not stand for election as %s asked in term %d", sender, request.term)
+        state.detail("ignores the request of %s to campaign in term %d", sender, request.term)
 
 
 def handle_response(state: State, now: float, response: TimeoutNowResponse) -> None:

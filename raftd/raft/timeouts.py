@@ -35,7 +35,7 @@ def _lead_on(state: State, now: float) -> None:
     transfer = state.transfer
     if transfer is not None and now >= transfer.deadline:
         state.transfer = None
-        state.note(f"could not hand leadership to {transfer.target} in time", "warning")
+        state.note(f"timed out transferring leadership to {transfer.target}", "warning")
         if transfer.resign:
             become_follower(state, now, state.current_term, None)
             return

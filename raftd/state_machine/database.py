@@ -87,7 +87,7 @@ def open_writer(path: Path, tables: Tables, *, durable: bool = True) -> sqlite3.
     if format_of(path, tables) == formats.FIRST_RELEASE:
         raise features.NotSupported(
             f"{path} has the format of the first release, but the rest of the data directory does"
-            " not; move it away, and the node rebuilds it from snapshot and log"
+            " not; move the file away, and the node will rebuild it from the snapshot and the log"
         )
     with OSErrors(path):
         try:
@@ -95,7 +95,9 @@ def open_writer(path: Path, tables: Tables, *, durable: bool = True) -> sqlite3.
                 return _open_existing(path, tables, durable)
             return _create(path, tables, durable)
         except Damaged as error:
-            logger.warning("%s is damaged (%s): it is made anew from snapshot and log", path, error)
+            logger.warning(
+                "%s is corrupt (%s): rebuilding it from the snapshot and the log", path, error
+            )
             remove(path)
             return _create(path, tables, durable)
 
@@ -115,7 +117,7 @@ def _remove_others(path: Path) -> None:
                 file.unlink()
             except OSError as error:
                 raise in_words(error, file) from error
-            logger.warning("removed %s, which was no regular file", file)
+            logger.warning("removed %s, which was not a regular file", file)
 
 
 def has_log(path: Path) -> bool:
@@ -156,7 +158,7 @@ def checkpoint(path: Path) -> None:
 def check(connection: sqlite3.Connection) -> None:
     """Check the integrity of the whole database. Raises Damaged, sqlite3.Error."""
     if (fault := _pragma(connection, "quick_check(1)")) != "ok":
-        raise Damaged(f"SQLite reports damage: {fault}")
+        raise Damaged(f"SQLite reports corruption: {fault}")
 
 
 def position(connection: sqlite3.Connection) -> tuple[int, int]:
@@ -165,7 +167,7 @@ def position(connection: sqlite3.Connection) -> tuple[int, int]:
         "SELECT last_applied_index, last_applied_term FROM position"
     ).fetchone()
     if row is None:
-        raise Damaged("it does not say which entry was applied last")
+        raise Damaged("it does not record which entry was applied last")
     return row[0], row[1]
 
 
@@ -269,12 +271,12 @@ def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None
     # SQLite itself reads zeros from a truncated last page.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
     if (size := path.stat().st_size) != int(pages or 0) * int(page_size or 0):
-        raise Damaged(f"it has {size} bytes, which are not {pages} pages of {page_size}")
+        raise Damaged(f"it has {size} bytes, but should have {pages} pages of {page_size} bytes")
     index, term = position(connection)
     if index < 0 or term < 0:
-        raise Damaged(f"it says it stands at index {index}, term {term}")
+        raise Damaged(f"its last applied entry is invalid: index {index}, term {term}")
     if format_ != formats.FIRST_RELEASE and not 1 <= (first := began_at(connection)) <= index + 1:
-        raise Damaged(f"it says it stands at index {index}, but that its log began at {first}")
+        raise Damaged(f"its last applied index is {index}, but its log began at {first}")
 
 
 def _create(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:

@@ -77,7 +77,7 @@ def give_up(path: Path, reason: str, number: int) -> StateLost:
         remove(path)
     return StateLost(
         number,
-        f"{reason}. It was deleted; the next start rebuilds it from snapshot and log",
+        f"{reason}. It was deleted; the next start rebuilds it from the snapshot and the log",
         str(path),
     )
 
@@ -108,7 +108,7 @@ class OSErrors:
         if _extended_code(error) in _SYNCING:
             raise give_up(self._source, "cannot sync the state", errno.EIO) from error
         if _code(error) in _DAMAGE:
-            raise give_up(self._source, f"the state is damaged ({error})", errno.EBADMSG) from error
+            raise give_up(self._source, f"the state is corrupt ({error})", errno.EBADMSG) from error
         raise _explained(error, self._path) from error
 
 
@@ -164,7 +164,7 @@ def faults_are_damage() -> Iterator[None]:
     except sqlite3.Error as error:
         if _code(error) in _NO_DAMAGE or _extended_code(error) in _WRITING:
             raise
-        raise Damaged(f"SQLite reports damage: {error}") from error
+        raise Damaged(f"SQLite reports corruption: {error}") from error
 
 
 def in_words(error: OSError, path: Path) -> StateError:
@@ -175,7 +175,7 @@ def in_words(error: OSError, path: Path) -> StateError:
 def _words(number: int) -> str:
     special = {
         errno.ENOSPC: "disk full",
-        errno.EDQUOT: "disk full, by quota",
+        errno.EDQUOT: "disk full (quota exceeded)",
         errno.EBUSY: "another process has locked the state",
     }
     return special.get(number) or os.strerror(number)

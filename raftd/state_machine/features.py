@@ -38,8 +38,8 @@ def refusal(needed: int, reached: int) -> str | None:
     if needed <= reached:
         return None
     return (
-        f"this command needs all members to run raftd {FIRST_VERSIONS[needed]} or later, for a few"
-        " seconds at least: see `raftctl status`"
+        f"this command requires raftd {FIRST_VERSIONS[needed]} or later on all members, and becomes"
+        " available a few seconds after the last upgrade: see `raftctl status`"
     )
 
 
@@ -65,10 +65,10 @@ def unknown_command(index: int, data: bytes) -> NotSupported:
 def decode(payload: bytes) -> int:
     """Return the level in a FEATURES entry. Raises NotSupported if this raftd lacks that level."""
     if len(payload) != 1:
-        raise NotSupported("an entry about features makes no sense to this raftd")
+        raise NotSupported("a feature level entry has an unknown format")
     if payload[0] > SUPPORTED:
         raise NotSupported(
-            f"the cluster uses feature level {payload[0]}, this raftd supports {SUPPORTED}:"
-            " install a newer one"
+            f"the cluster uses feature level {payload[0]}, but this raftd supports only level"
+            f" {SUPPORTED}: install a newer version"
         )
     return payload[0]

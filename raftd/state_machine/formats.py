@@ -77,7 +77,7 @@ def identify(database: Database, path: Path, tables: Tables) -> int:
     number, found = _number(database), _schema(database)
     (application,) = database.execute("PRAGMA application_id").fetchone()
     if application != APPLICATION_ID and not found:
-        raise Damaged("it is not a state of raftd")
+        raise Damaged("it is not a raftd state database")
     levels = {at_level(level): level for level in range(features.SUPPORTED + 1)}
     if application != APPLICATION_ID:
         what = f"the format of another program (SQLite application id {application})"

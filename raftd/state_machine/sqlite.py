@@ -216,7 +216,7 @@ class SqliteState:
     def snapshot(self, path: Path) -> int:
         """Copy the state to a SQLite file without a write-ahead log. `close` aborts this."""
         if path.exists():
-            raise FileExistsError(errno.EEXIST, "a snapshot goes to a new file", str(path))
+            raise FileExistsError(errno.EEXIST, "the snapshot file already exists", str(path))
         self.flush()
         with OSErrors(path, self._path):
             source = database.connect(self._path, mode="ro")

@@ -39,8 +39,8 @@ class Diverged(Exception):
 
     def __init__(self, index: int, ours: int, theirs: int) -> None:
         super().__init__(
-            f"the state at entry {index} differs from the cluster's (hash {ours:08x}, a"
-            f" majority has {theirs:08x})"
+            f"the state has diverged from the cluster's at entry {index} (local hash {ours:08x},"
+            f" majority hash {theirs:08x})"
         )
         self.index = index
 

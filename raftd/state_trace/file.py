@@ -39,7 +39,7 @@ class TraceFile:
         except OSError as error:
             raise CannotTrace(
                 f"state_trace: cannot write {self._path} ({error.strerror}); choose a"
-                " directory that the node may write to, or none"
+                " directory that the node can write to, or turn tracing off"
             ) from error
         self._time = 0
         self._failed = False
@@ -65,7 +65,7 @@ class TraceFile:
 
     def _end(self, why: str) -> None:
         self._failed = True
-        log.warning("the state trace %s ends early: %s", self._path, why)
+        log.warning("stopped writing the state trace %s: %s", self._path, why)
 
 
 def _past(path: Path) -> Past | None:

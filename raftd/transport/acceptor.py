@@ -117,7 +117,7 @@ class Acceptor:
             raise
         await streams.send(sock, REP_GREETING)
         if await streams.receive(sock, len(REQ_GREETING)) != REQ_GREETING:
-            raise OSError("it does not speak the protocol of raftd")
+            raise OSError("it does not use the raftd peer protocol")
         return session
 
     @contextmanager
@@ -138,8 +138,8 @@ class Acceptor:
         self._closed += 1
         if self._closed.bit_count() == 1:
             log.warning(
-                "closed %d connections so far that sent nothing valid, the last from %s; let a"
-                " firewall admit only members",
+                "closed %d connections so far that did not complete the handshake, the latest from"
+                " %s; use a firewall to allow only members",
                 self._closed,
                 ip,
             )

@@ -76,8 +76,8 @@ class Connections:
         _close(longest_silent.pipe)
         if count & (count - 1) == 0:
             log.warning(
-                "more than %d connections from other nodes: closed the longest unused one (%d so"
-                " far); let a firewall admit only members",
+                "more than %d peer connections: closed the one that was idle longest (%d so far);"
+                " use a firewall to allow only members",
                 self._limit,
                 count,
             )

@@ -133,7 +133,7 @@ class TlsDialer(Dialer):
 async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Session]:
     """Connect to the member `name`, and exchange the greetings. Raises NotConnected."""
     if not tls.own:
-        raise NotConnected("it accepts only encrypted connections, and this node has no [tls]")
+        raise NotConnected("it requires TLS, but this node has no [tls] section")
     with await host.connect() as plain, ExitStack() as undo, trio.move_on_after(HANDSHAKE_TIMEOUT):
         try:
             sock = undo.enter_context(
@@ -145,7 +145,7 @@ async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Sess
         undo.pop_all()
         host.confirm()
         return sock, session
-    raise NotConnected("no answer to the TLS handshake")
+    raise NotConnected("the TLS handshake timed out")
 
 
 async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
@@ -154,14 +154,14 @@ async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
     await streams.shake_hands(sock)
     session = tls.identify(sock, own)
     if session.other.name != name:
-        raise WrongCertificate(f"it is for {session.other.name!r}, not for {name!r}")
+        raise WrongCertificate(f"it was issued for {session.other.name!r}, not for {name!r}")
     # Read first: after a refusal, a write could fail and hide the reason.
     greeting = await streams.receive(sock, len(REP_GREETING))
     if greeting == REFUSAL:
         why = (await streams.receive_some(sock, _MAX_REASON_BYTES)).decode(errors="replace")
         raise Rejected(why if why.isprintable() else repr(why))
     if greeting != REP_GREETING:
-        raise NotConnected("it does not speak the protocol of raftd")
+        raise NotConnected("it does not use the raftd peer protocol")
     await streams.send(sock, REQ_GREETING)
     return session
 

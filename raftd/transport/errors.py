@@ -22,7 +22,7 @@ class WrongCertificate(NotConnected):
     """This node rejected the peer's certificate."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"its certificate is not trusted here: {why}")
+        super().__init__(f"its certificate is not trusted by this node: {why}")
         self.why = why
 
 

@@ -61,7 +61,7 @@ class Guests:
         try:
             return await self.handler(request, ip)
         except Exception:
-            log.exception("a request from %s could not be handled", ip)
+            log.exception("failed to handle a request from %s", ip)
             return None
 
 
@@ -77,7 +77,7 @@ async def ask(address: str, fingerprints: Collection[bytes], request: bytes) -> 
     begins with one of `fingerprints`. Raises Unreachable for other failures.
     """
     if len(request) > MAX_REQUEST_BYTES:
-        raise NotConnected(f"the request has more than {MAX_REQUEST_BYTES} bytes")
+        raise NotConnected(f"the request is larger than {MAX_REQUEST_BYTES} bytes")
     try:
         where = parse(address)
     except AddressError as error:
@@ -95,9 +95,9 @@ async def ask(address: str, fingerprints: Collection[bytes], request: bytes) -> 
         except OSError as error:
             why = streams.explain(error)
             if isinstance(why, Rejected):
-                raise NotConnected("it answers only members") from None
+                raise NotConnected("it accepts connections only from members") from None
             raise Unreachable(str(why), sent=sent) from None
-    raise Unreachable(f"no answer within {ASK_TIMEOUT:.0f} s", sent=sent)
+    raise Unreachable(f"no response within {ASK_TIMEOUT:.0f} s", sent=sent)
 
 
 async def _connect(where: Address, expected: tuple[bytes, ...]) -> ssl.SSLSocket:
@@ -129,5 +129,5 @@ async def _send(sock: ssl.SSLSocket, data: bytes) -> None:
 async def _receive(sock: ssl.SSLSocket, most: int) -> bytes:
     size = int.from_bytes(await streams.receive(sock, 4))
     if size > most:
-        raise OSError(f"its message has more than {most} bytes")
+        raise OSError(f"its message is larger than {most} bytes")
     return await streams.receive(sock, size)

@@ -25,8 +25,8 @@ PATIENCE = 5.0
 HEAD_START = 0.25
 """Seconds until the next address is tried as well (RFC 8305, section 5)."""
 FRESH = 1.0
-"""Seconds between two lookups of a name, at least."""
-NO_ANSWER = "no answer to attempts to connect"
+"""The minimum time between two lookups of a name, in seconds."""
+NO_ANSWER = "connection timed out"
 
 
 class Host:

@@ -84,12 +84,12 @@ class Listening:
         if self.is_waiting:
             missing = f"this host does not have the address {' or '.join(sorted(self._known))}"
             why = missing if self._known else self._host.unresolved
-            return f"cannot listen on {self.address} yet: {why}; if that lasts, correct `listen`"
+            return f"cannot listen on {self.address} yet: {why}; if this persists, correct `listen`"
         if _is_public_name(self.address) and self._listeners.keys() <= _PLACEHOLDERS:
             return (
-                f"no other host can connect: {self.address.host} is the loopback address"
-                f" {min(self._listeners)} here; correct /etc/hosts, or set `listen` to this host's"
-                " IP address"
+                f"no other host can connect: {self.address.host} resolves to the loopback address"
+                f" {min(self._listeners)} on this host; correct /etc/hosts, or set `listen` to this"
+                " host's IP address"
             )
         return None
 
@@ -98,7 +98,7 @@ class Listening:
             return
         self.problem = problem
         if problem is None:
-            log.info("listening on %s now", self.address)
+            log.info("now listening on %s", self.address)
         else:
             log.warning("%s", problem)
 
@@ -145,8 +145,8 @@ def bind(address: Address) -> tuple[socket.socket, int]:
 
 def in_use(address: Address) -> AddressInUse:
     return AddressInUse(
-        f"cannot listen on {address}: it is in use by another program; stop that, or set another"
-        " `listen` address"
+        f"cannot listen on {address}: the address is in use by another program; stop that program,"
+        " or set another `listen` address"
     )
 
 

@@ -44,8 +44,8 @@ RECONNECT_MS = (20, 500)
 """nng's first and longest pause after a refused attempt to connect."""
 _IDLE_LIMIT = 8
 _PLAINTEXT = (
-    "its address is not encrypted; give it a tls+tcp:// address, or set allow_plaintext = true on"
-    " this node"
+    "its address is not encrypted; change it to a tls+tcp:// address, or set allow_plaintext ="
+    " true on this node"
 )
 _ROUTING_BYTES = 64
 """Room for nng's own request header, which counts as part of a message."""
@@ -82,7 +82,7 @@ class CallSlot:
         """Fail the call, because it has timed out."""
         sent = self._context.stop_sending()
         self._peer.unanswered(self)
-        why = f"{self._peer.who} did not answer within {self._timeout:.1f} s"
+        why = f"{self._peer.who} did not respond within {self._timeout:.1f} s"
         self._promise.fail(Unreachable(why, sent=sent))
 
     def close(self) -> None:
@@ -218,7 +218,7 @@ class Peer:
         if self.dialer is not None:
             await self.dialer.diagnose()
             if self.dialer.is_connected and self._said is not None:
-                log.info("connected to %s again", self.who)
+                log.info("reconnected to %s", self.who)
                 self._said = None
         if self.trouble not in {None, self._said} and not self._closed:
             self._said = self.trouble

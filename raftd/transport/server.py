@@ -78,7 +78,7 @@ class Receiver:
             self._wait(min(2 * self._pause, PAUSES[1]))
             return
         if not done:
-            log.warning("closed a connection that accepts no answers")
+            log.warning("closed a peer connection that does not read its responses")
             self._context.stop_sending()
             self._server.connections.close(self._pipe_id)
         self._context.receive()
@@ -91,7 +91,7 @@ class Receiver:
         if isinstance(error, pynng.Closed):
             self._context.close()
         else:  # out of memory, for example
-            log.warning("cannot receive: %s", str(error).lower())
+            log.warning("cannot receive requests from peers: %s", str(error).lower())
             self._wait(_PAUSE_AFTER_FAILURE)
 
     def _received(self, request: bytes, pipe_id: int) -> None:
@@ -117,11 +117,11 @@ class Receiver:
         try:
             answer = promise.result()
         except Exception:
-            log.exception("a request could not be handled")
+            log.exception("failed to handle a request from a peer")
             answer = None
         if answer is not None and len(answer) > self._server.max_message_bytes:
             log.error(
-                "an answer of %d bytes was not sent: the limit is %d",
+                "dropped a response of %d bytes: the message size limit is %d bytes",
                 len(answer),
                 self._server.max_message_bytes,
             )
@@ -229,7 +229,9 @@ class Server:
         """Restrict the socket to this user. nng replaces a stale socket, but it would also replace
         any other file, so that raises CannotListen."""
         if path.exists() and not path.is_socket():
-            raise CannotListen(f"cannot listen on {path}: this file is not a socket; move it away")
+            raise CannotListen(
+                f"cannot listen on {path}: the file exists and is not a socket; move or remove it"
+            )
         check_err(lib.nng_socket_set_int(self._socket.socket, b"ipc:permissions", 0o600))
 
     def answer(self, handler: Handler, receivers: int) -> None:

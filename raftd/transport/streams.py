@@ -86,7 +86,7 @@ def explain(error: OSError, unknown: str = "") -> NotConnected:
         is_unknown = error.verify_code in _UNKNOWN_ISSUER
         return WrongCertificate(unknown if is_unknown else error.verify_message.rstrip("."))
     if isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
-        return NotConnected("it has closed the connection")
+        return NotConnected("it closed the connection")
     if not isinstance(error, ssl.SSLError):
         return NotConnected(reason_of(error))
     reason, _, alert = str(error.reason).partition("ALERT_")
@@ -94,5 +94,5 @@ def explain(error: OSError, unknown: str = "") -> NotConnected:
     if "certificate" in why or why in {"unknown ca", "access denied", "decrypt error"}:
         return Rejected(why)
     if alert:
-        return NotConnected(f"it has refused the TLS handshake ({why})")
-    return NotConnected(f"it does not speak TLS ({reason})")
+        return NotConnected(f"it refused the TLS handshake ({why})")
+    return NotConnected(f"it does not use TLS ({reason})")

@@ -25,9 +25,9 @@ from raftd.transport.trust import Certified, OwnKey, Trust
 log = logging.getLogger("raftd.transport")
 
 MAX_CERTIFICATE_BYTES = 2 << 10
-NOT_LISTED = "it is not among the certificates of the members"
+NOT_LISTED = "it is not the certificate of any member"
 _OTHER_AUTHORITY = (
-    "it is from another authority; all hosts need the same ca.pem, and certificates made with it"
+    "it was issued by another CA; all hosts need the same ca.pem, and certificates signed by it"
 )
 
 
@@ -62,7 +62,7 @@ class Tls:
             try:
                 from_reserve(x509.load_key, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), own, key)
             except OSError as error:
-                raise CredentialsError(f"this node's key cannot be used: {error}") from error
+                raise CredentialsError(f"cannot use this node's key: {error}") from error
         revoked = credentials.revoked if credentials else None
         self._revoked = revocation.read(revoked) if revoked else []
         self._authorities = x509.blocks(credentials.authority, "CERTIFICATE") if credentials else []
@@ -106,8 +106,8 @@ class Tls:
             try:
                 context.load_verify_locations(cadata=certificate)
             except (ssl.SSLError, ValueError):
-                owner = self.trust.listed.get(certificate, "the authority")
-                log.warning("a certificate of %s is damaged, and is ignored", owner)
+                owner = self.trust.listed.get(certificate, "the CA")
+                log.warning("ignoring a corrupt certificate of %s", owner)
         return context
 
     def identify(self, sock: ssl.SSLSocket, own: str) -> Session:
@@ -118,7 +118,7 @@ class Tls:
             return Session(own, chain, Certified(name, chain[0]))
         names = x509.common_names(details[0])
         if len(names) != 1:
-            raise WrongCertificate("it must have one common name, that of the member")
+            raise WrongCertificate("it must have exactly one common name, the name of the member")
         session = Session(own, chain, Certified(names[0]))
         if why := self._objection(session) or self._untimely(chain):
             raise WrongCertificate(why)
@@ -168,7 +168,7 @@ def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[st
     # SSLSocket has this method only from Python 3.13 on.
     verified = sock._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # noqa: SLF001
     if not verified:
-        raise WrongCertificate("it has shown none")
+        raise WrongCertificate("it presented no certificate")
     chain = tuple(ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in verified)
     try:
         return chain, [each.get_info() for each in verified]
@@ -179,7 +179,7 @@ def verified_chain(sock: ssl.SSLSocket) -> tuple[tuple[bytes, ...], list[dict[st
 def check_certificate(certificate: bytes) -> None:
     """Raises CredentialsError unless this certificate, in DER form, may be listed for a member."""
     if len(certificate) > MAX_CERTIFICATE_BYTES:
-        raise CredentialsError(f"the certificate has more than {MAX_CERTIFICATE_BYTES} bytes")
+        raise CredentialsError(f"the certificate is larger than {MAX_CERTIFICATE_BYTES} bytes")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
         context.load_verify_locations(cadata=certificate)
@@ -189,4 +189,4 @@ def check_certificate(certificate: bytes) -> None:
     if names.issuer != names.subject:
         raise CredentialsError("the certificate is not self-signed")
     if context.cert_store_stats()["x509_ca"]:
-        raise CredentialsError("the certificate is that of an authority")
+        raise CredentialsError("the certificate is a CA certificate")

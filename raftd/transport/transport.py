@@ -166,7 +166,7 @@ class Transport:
         if before is not None and credentials.texts == before.texts:
             return
         self._tls.use(credentials, self._tls.own_key)
-        log.info("certificates, or the list of revoked ones, have changed")
+        log.info("the certificates or the certificate revocation list changed")
         self._review()
 
     def refuse_revoked(self, revoked: str) -> None:
@@ -176,13 +176,13 @@ class Transport:
         try:
             self.renew(revocation.newest(self._tls.credentials, revoked))
         except CredentialsError as error:
-            log.error("the cluster's list of revoked certificates is not used: %s", error)  # noqa: TRY400
+            log.error("ignoring the cluster's certificate revocation list: %s", error)  # noqa: TRY400
 
     async def check_revoked(self, revoked: str) -> None:
         """Check a revocation list before it is distributed. Raises CredentialsError if the nodes
         could not use it, or if it revokes the certificate of this node or a peer."""
         if self._tls.credentials is None:
-            raise CredentialsError("no certificates are in use here: the leader has no [tls]")
+            raise CredentialsError("cannot revoke certificates: the leader has no [tls] section")
         revocation.check(self._tls.credentials, revoked)
         trial = Tls(
             msgspec.structs.replace(self._tls.credentials, revoked=revoked), self._tls.own_key
@@ -280,7 +280,7 @@ class Transport:
             return Promise.failed(NotConnected("this node is stopping"))
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
-            return Promise.failed(NotConnected("this node waits for its own address"))
+            return Promise.failed(NotConnected("this node is waiting for its listen address"))
         if known.under_way + len(request) >= MUCH:
             beside = self._beside.get(peer)
             if beside is None:  # connect now: soon the packets for it would wait, or be lost

@@ -19,7 +19,7 @@ IPC = "ipc://"
 _PLAIN, _TLS = "tcp", "tls+tcp"
 _HOST_NAME = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)(\.(?!-)[A-Za-z0-9_-]{1,63}(?<!-))*\.?")
 _EXAMPLE = (
-    "write tcp://HOST:PORT or tls+tcp://HOST:PORT, as in tls+tcp://192.0.2.1:7001 or "
+    "use tcp://HOST:PORT or tls+tcp://HOST:PORT, for example tls+tcp://192.0.2.1:7001 or "
     "tls+tcp://[2001:db8::1]:7001"
 )
 
@@ -97,12 +97,12 @@ def are_mixed(addresses: Iterable[str]) -> bool:
 
 def _socket_path(path: str) -> str:
     if not path.startswith("/"):
-        raise AddressError("the path of a socket begins with /, as in ipc:///srv/node1/peer.sock")
+        raise AddressError("the socket path must be absolute, as in ipc:///srv/node1/peer.sock")
     size = len(os.fsencode(path))
     if size > MAX_SOCKET_PATH_BYTES:
         raise AddressError(
-            f"the path has {size} bytes, more than the {MAX_SOCKET_PATH_BYTES} of a socket; "
-            "choose a shorter one"
+            f"the socket path has {size} bytes, but the limit is {MAX_SOCKET_PATH_BYTES}; "
+            "use a shorter path"
         )
     return path
 
@@ -112,7 +112,7 @@ def _host(text: str) -> str:
         try:
             ip = ipaddress.IPv6Address(text[1:-1])
         except ValueError:
-            raise AddressError(f"there is no IPv6 address in the brackets; {_EXAMPLE}") from None
+            raise AddressError(f"invalid IPv6 address in the brackets; {_EXAMPLE}") from None
         if ip.scope_id is not None:
             raise AddressError("zones (%eth0) are not supported; use a global or unique address")
         return ip.compressed
@@ -126,9 +126,7 @@ def _host(text: str) -> str:
         try:
             return str(ipaddress.IPv4Address(text))
         except ValueError:
-            raise AddressError(
-                "this is not an IPv4 address; write four numbers from 0 to 255"
-            ) from None
+            raise AddressError("invalid IPv4 address; use four numbers from 0 to 255") from None
     return text.lower()
 
 

@@ -54,8 +54,8 @@ class VersionMismatch(DecodeError):
 
     def __init__(self, theirs: int) -> None:
         super().__init__(
-            f"the sender speaks version {theirs} of the peer protocol, this node version {VERSION}:"
-            " install the same version of raftd on both"
+            f"the sender uses version {theirs} of the peer protocol, but this node uses version"
+            f" {VERSION}: install the same version of raftd on both"
         )
         self.theirs = theirs
         self.ours = VERSION
@@ -105,13 +105,13 @@ def decode(data: bytes) -> Envelope:
         envelope = _decoder.decode(view[_PREFIX.size : end])
     except (ValueError, RecursionError) as error:
         # A ValueError, because msgspec raises UnicodeDecodeError for text that is not UTF-8.
-        raise DecodeError(f"the header is wrong: {_printable(error)}") from error
+        raise DecodeError(f"invalid header: {_printable(error)}") from error
     if envelope.recipient_id and len(envelope.recipient_id) != ID_BYTES:
         raise DecodeError(f"recipient_id has {len(envelope.recipient_id)} bytes, not {ID_BYTES}")
     message = envelope.message
     if isinstance(message, AppendEntriesRequest):
         if message.entries:
-            raise DecodeError("the header is wrong: it contains entries")
+            raise DecodeError("invalid header: it contains entries")
         if message.prev_log_term > message.term:
             raise DecodeError(
                 f"prev_log_term {message.prev_log_term} is above the message's term {message.term}"
@@ -120,7 +120,7 @@ def decode(data: bytes) -> Envelope:
             # The message is frozen, but nobody else has seen it yet.
             msgspec.structs.force_setattr(message, "entries", _entries(message, view[end:]))
     elif end < len(data):
-        raise DecodeError(f"{len(data) - end} bytes too many after the message")
+        raise DecodeError(f"{len(data) - end} trailing bytes after the message")
     elif isinstance(message, InstallSnapshotRequest):
         _check_members(message.configuration)
     return envelope
@@ -135,12 +135,12 @@ def _header_end(data: bytes) -> int:
     if len(data) > len(MAGIC) and data[len(MAGIC)] != VERSION:
         raise VersionMismatch(data[len(MAGIC)])
     if len(data) < _PREFIX.size:
-        raise DecodeError(f"the message ends after {len(data)} bytes, in its first fields")
+        raise DecodeError(f"the message is truncated after {len(data)} bytes, before its header")
     length: int = _PREFIX.unpack_from(data)[2]
     end = _PREFIX.size + length
     if end > len(data):
         present = len(data) - _PREFIX.size
-        raise DecodeError(f"the header should have {length} bytes, but only {present} are there")
+        raise DecodeError(f"the header is truncated: expected {length} bytes, found {present}")
     return end
 
 
@@ -148,12 +148,12 @@ def _entries(message: AppendEntriesRequest, records: memoryview) -> tuple[Entry,
     try:
         entries = tuple(record.decode_all(records))
     except (ValueError, RecursionError) as error:
-        raise DecodeError(f"the entries are damaged: {_printable(error)}") from error
+        raise DecodeError(f"the entries are corrupt: {_printable(error)}") from error
     index, term = message.prev_log_index, message.prev_log_term
     for entry in entries:
         index += 1
         if entry.index != index:
-            raise DecodeError(f"entry {entry.index} is in the place of entry {index}")
+            raise DecodeError(f"expected entry {index}, found entry {entry.index}")
         if not term <= entry.term <= message.term:
             raise DecodeError(
                 f"entry {index} has term {entry.term}, which is not between its predecessor's"
@@ -168,7 +168,7 @@ def _entries(message: AppendEntriesRequest, records: memoryview) -> tuple[Entry,
 def _check_members(configuration: Configuration) -> None:
     for name in (*configuration.members, *configuration.addresses):
         if not _is_name(name):
-            raise DecodeError(f"{_printable(name)!r} in a configuration is not the name of a node")
+            raise DecodeError(f"{_printable(name)!r} in a configuration is not a valid node name")
 
 
 def _printable(what: object) -> str:

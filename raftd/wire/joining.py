@@ -123,7 +123,7 @@ def read_token(text: str) -> Invitation:
     text = "".join(text.split())
     if not text.startswith(PREFIX) or len(text) > MAX_TOKEN:
         raise DecodeError(f"this is not a token: a token is one word that begins with {PREFIX}")
-    damaged = DecodeError("the token is incomplete or damaged: copy it again")
+    damaged = DecodeError("the token is incomplete or corrupt: copy it again")
     text = text.removeprefix(PREFIX)
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)

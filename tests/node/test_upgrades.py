@@ -92,7 +92,7 @@ async def rename(host: Host) -> Changed:
 
 
 async def refuses(host: Host) -> None:
-    with pytest.raises(errors.Refused, match=r"all members to run raftd 9\.8 or later"):
+    with pytest.raises(errors.Refused, match=r"requires raftd 9\.8 or later on all members"):
         await rename(host)
 
 

@@ -46,7 +46,7 @@ def test_a_leader_refuses_commands_beyond_its_limit_of_uncommitted_bytes() -> No
     """Flow control: uncommitted entries are limited, and nothing is done beyond the limit."""
     network = leading(settings=Settings(max_uncommitted_bytes=200))
     network.isolate("n1")
-    with pytest.raises(Busy, match="wait to be committed"):
+    with pytest.raises(Busy, match="waiting to be committed"):
         for _ in range(20):
             network.propose("n1", b"x" * 50)
     last = network["n1"].state.log.last_index
@@ -260,7 +260,7 @@ def test_a_follower_that_lost_acknowledged_entries_gets_no_more() -> None:
     for _ in range(3):
         network.propose("n1", b"y")
         network.heartbeat("n1")
-    assert ["lost entries" in text for text in _alarms(network)] == [True]
+    assert ["lost acknowledged entries" in text for text in _alarms(network)] == [True]
     assert network["n1"].state.progress["n3"].has_lost
     assert network["n3"].durable.entries == []
 

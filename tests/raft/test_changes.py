@@ -101,16 +101,16 @@ def test_a_learner_is_replaced_at_once() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (AddMember("n3", "tcp://x:1"), "n3 is a member already; if its data is lost"),
+        (AddMember("n3", "tcp://x:1"), "n3 is already a member; if its data is lost"),
         (AddMember("n5", URLS["n1"]), "tcp://n1:1 is the address of n1"),
-        (PromoteMember("n3"), "n3 is a voter already"),
+        (PromoteMember("n3"), "n3 is already a voter"),
         (PromoteMember("n9"), "there is no member n9"),
-        (DemoteMember("n4"), "n4 is a learner already"),
+        (DemoteMember("n4"), "n4 is already a learner"),
         (RemoveMember("n9"), "there is no member n9"),
         (ReplaceMember("n3", "n3", "tcp://x:1"), "a member cannot replace itself: remove n3, then"),
-        (ReplaceMember("n3", "n4", "tcp://x:1"), "n4 is a member already"),
+        (ReplaceMember("n3", "n4", "tcp://x:1"), "n4 is already a member"),
         (ReplaceMember("n3", "n5", URLS["n1"]), "tcp://n1:1 is the address of n1"),
-        (SetAddress("n1", URLS["n1"]), "n1 has that address already"),
+        (SetAddress("n1", URLS["n1"]), "n1 already has that address"),
         (SetAddress("n1", URLS["n2"]), "tcp://n2:1 is the address of n2"),
     ],
 )
@@ -123,13 +123,13 @@ def test_impossible_changes_are_refused(change: Change, why: str) -> None:
 @pytest.mark.parametrize("change", [RemoveMember("n1"), DemoteMember("n1")])
 def test_the_last_voter_stays(change: Change) -> None:
     """pitfall 46"""
-    with pytest.raises(ChangeRefused, match="n1 is the last voter: a cluster needs one"):
+    with pytest.raises(ChangeRefused, match="n1 is the last voter: a cluster needs at least one"):
         target(Configuration(("n1",), learners=("n2",)), change, 9)
 
 
 def test_a_dead_member_is_replaced_only_once() -> None:
     asked = target(THREE, ReplaceMember("n3", "n4", URLS["n4"]), 7)
-    with pytest.raises(ChangeRefused, match="n3 is being replaced already"):
+    with pytest.raises(ChangeRefused, match="n3 is already being replaced"):
         target(asked, ReplaceMember("n3", "n5", URLS["n5"]), 8)
 
 

@@ -71,7 +71,7 @@ def test_a_follower_that_lags_behind_gets_a_snapshot() -> None:
     network.heartbeat("n1")
     assert network["n3"].durable.snapshot == network["n1"].durable.snapshot
     assert network["n3"].applied == network["n1"].applied
-    assert "n3 installs the snapshot up to 21 of term 1" in network["n3"].texts
+    assert "n3 is installing a snapshot up to index 21 (term 1)" in network["n3"].texts
 
 
 def test_a_follower_that_refuses_at_the_base_gets_a_snapshot() -> None:
@@ -187,8 +187,8 @@ def test_a_snapshot_with_a_wrong_checksum_is_not_installed() -> None:
     (key,) = node.partial
     node.partial[key] = b"!" + node.partial[key][1:]
     network.deliver_all()
-    assert [text for text in node.texts if "installs" in text] == [
-        "n3 installs the snapshot up to 21 of term 1"
+    assert [text for text in node.texts if "installing" in text] == [
+        "n3 is installing a snapshot up to index 21 (term 1)"
     ]
     assert node.applied == network["n1"].applied
 

@@ -145,7 +145,7 @@ def test_two_copies_of_the_last_chunk_install_once() -> None:
     network.inject("n2", "n1", second)
     network.release("n1")
     assert [message.installed for message in network.sent(InstallSnapshotResponse)] == [True, True]
-    assert len([text for text in network["n1"].texts if "installs" in text]) == 1
+    assert len([text for text in network["n1"].texts if "installing" in text]) == 1
 
 
 def test_the_configuration_comes_with_the_snapshot() -> None:

@@ -148,7 +148,7 @@ def test_one_change_at_a_time() -> None:
     """Thesis 4.1 and pitfall 39: the second waits for the first."""
     network = led(*FIVE)
     network.change("n1", RemoveMember("n5"))
-    with pytest.raises(Busy, match="entry 2 is still under way"):
+    with pytest.raises(Busy, match="entry 2 is still in progress"):
         network.change("n1", RemoveMember("n4"))
     network.deliver_all()
     network.change("n1", RemoveMember("n4"))
@@ -173,7 +173,7 @@ def test_no_change_while_leadership_is_handed_over() -> None:
     network = led(*THREE)
     network.isolate("n1")
     network.transfer("n1", "n2")
-    with pytest.raises(Busy, match="hands leadership over to n2"):
+    with pytest.raises(Busy, match="is transferring leadership to n2"):
         network.change("n1", RemoveMember("n3"))
 
 
@@ -386,7 +386,7 @@ def test_the_best_successor_is_the_preferred_one() -> None:
 def test_a_member_of_rank_0_gets_leadership_only_if_it_is_named() -> None:
     network = led(*THREE)
     network["n1"].running.rank({"n2": 0, "n3": 0})
-    with pytest.raises(TransferRefused, match="no other voter answers"):
+    with pytest.raises(TransferRefused, match="no other eligible voter responds"):
         network.transfer("n1")
     assert network.transfer("n1", "n2") == "n2", "unless it is told to"
 

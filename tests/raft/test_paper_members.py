@@ -100,7 +100,7 @@ def test_a_joint_election_needs_both_majorities() -> None:
         network = Network(JOINT)
         network.tick("n1")
         exchange(network, *voters)
-        assert ("n1 leads term 1" in network["n1"].texts) is wins, voters
+        assert ("n1 became leader in term 1" in network["n1"].texts) is wins, voters
 
 
 def test_a_joint_commit_needs_both_majorities() -> None:

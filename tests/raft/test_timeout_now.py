@@ -40,9 +40,9 @@ def test_no_proposals_during_a_transfer() -> None:
     """3.10: "the prior leader stops accepting new client requests"."""
     network = leading()
     network.transfer("n1", "n2")
-    with pytest.raises(Busy, match="hands leadership over to n2"):
+    with pytest.raises(Busy, match="is transferring leadership to n2"):
         network.propose("n1", b"x")
-    with pytest.raises(Busy, match="already hands leadership over to n2"):
+    with pytest.raises(Busy, match="is already transferring leadership to n2"):
         network.transfer("n1", "n3")
 
 
@@ -127,7 +127,7 @@ def test_transfers_back_and_forth_under_load() -> None:
     assert len(done) == 20
 
 
-@pytest.mark.parametrize(("target", "why"), [("n1", "already leads"), ("n4", "not a voter")])
+@pytest.mark.parametrize(("target", "why"), [("n1", "already the leader"), ("n4", "not a voter")])
 def test_a_transfer_to_oneself_a_learner_or_a_stranger_is_refused(target: str, why: str) -> None:
     """pitfall 94: to itself, to a learner; and to nobody."""
     network = Network(Configuration(THREE, learners=("n4",)))
@@ -162,7 +162,7 @@ def test_without_a_successor_nothing_is_handed_over() -> None:
     network.crash("n2")
     network.crash("n3")
     network.sleep(1.1)
-    with pytest.raises(TransferRefused, match="no other voter answers"):
+    with pytest.raises(TransferRefused, match="no other eligible voter responds"):
         network.transfer("n1")
 
 

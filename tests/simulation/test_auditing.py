@@ -14,7 +14,7 @@ SEEDS = range(3000, 3012)
 @pytest.mark.long
 def test_a_node_with_another_state_is_found_out() -> None:
     """pitfalls 27, 90, 91: by the checks alone. The simulation itself compares nothing here."""
-    assert any("differs from the cluster's" in _spoiled(seed) for seed in SEEDS)
+    assert any("diverged from the cluster's" in _spoiled(seed) for seed in SEEDS)
 
 
 def _spoiled(seed: int) -> str:

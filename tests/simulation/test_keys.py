@@ -128,7 +128,7 @@ def test_own_keys_wait_for_the_feature_level():
     async def story(stage):
         stage.world.nodes["n3"].is_left_out = True
         leader, _ = await stories_keys.nodes(stage)
-        with pytest.raises(Refused, match="all members to run raftd"):
+        with pytest.raises(Refused, match="or later on all members"):
             await stories_keys.change(leader, RenewKeys(first=True))
         assert b"keys" not in configuration.encode(leader.state.configuration)
 

@@ -93,7 +93,7 @@ def test_a_failure_tells_its_seed_and_its_story(capsys: pytest.CaptureFixture[st
     assert violated is not None
     assert f"seed 0 violates {violated[1]!r}" in story
     assert "python -m tests.simulation 0" in story
-    assert "leads term " in story
+    assert "became leader in term " in story
 
 
 @pytest.mark.long

@@ -117,7 +117,7 @@ def test_a_truncated_file_is_made_anew(
     with caplog.at_level(logging.WARNING, "raftd.state"):
         store = SqliteState(tmp_path)
     assert store.last_applied == 0
-    assert "it is made anew from snapshot and log" in caplog.text
+    assert "rebuilding it from the snapshot and the log" in caplog.text
     fill(store, 3)
     assert len(items(store, Range(b""))) == 3
     store.close()
@@ -193,7 +193,7 @@ def test_what_is_no_database_is_made_anew(
     with caplog.at_level(logging.WARNING, "raftd.state"):
         store = SqliteState(state)
     assert store.last_applied == 0
-    assert "kv.db is damaged" in caplog.text
+    assert "kv.db is corrupt" in caplog.text
     fill(store, 3)
     store.close()
     assert SqliteState(state).last_applied == 3
@@ -235,7 +235,7 @@ def test_a_broken_page_is_found_by_a_check_and_made_anew_at_the_next_start(tmp_p
 def test_a_broken_page_that_a_read_meets_is_the_end_of_the_state(tmp_path: Path) -> None:
     broken_page(tmp_path / "kv.db")
     store = SqliteState(tmp_path)
-    with pytest.raises(StateLost, match="the state is damaged"):
+    with pytest.raises(StateLost, match="the state is corrupt"):
         store.read(commands.encode(Range(b"")))
     assert not (tmp_path / "kv.db").exists()
     store.close()
@@ -246,7 +246,7 @@ def test_a_broken_page_that_a_snapshot_meets_is_the_end_of_the_state(tmp_path: P
     (tmp_path / "state").mkdir()
     broken_page(tmp_path / "state" / "kv.db")
     store = SqliteState(tmp_path / "state")
-    with pytest.raises(StateLost, match="the state is damaged"):
+    with pytest.raises(StateLost, match="the state is corrupt"):
         store.snapshot(tmp_path / "snapshot")
     assert not (tmp_path / "state" / "kv.db").exists()
     assert not (tmp_path / "snapshot").exists()

@@ -146,7 +146,7 @@ def test_a_fifo_is_in_no_way(suffix: str, tmp_path: Path, caplog: pytest.LogCapt
     os.mkfifo(tmp_path / f"kv.db{suffix}")
     store = SqliteState(tmp_path)  # to open it would wait for ever
     assert store.last_applied == (1 if suffix else 0)
-    assert caplog.messages == [f"removed {tmp_path}/kv.db{suffix}, which was no regular file"]
+    assert caplog.messages == [f"removed {tmp_path}/kv.db{suffix}, which was not a regular file"]
     fill(store, 1)
     store.close()
     assert [path.name for path in tmp_path.iterdir()] == ["kv.db"]

@@ -93,5 +93,5 @@ def test_a_full_disk_ends_only_the_trace(tmp_path: Path, caplog: pytest.LogCaptu
         file.write(EVENT)
         file.write(EVENT)
     assert len(caplog.messages) == 1
-    assert "ends early: No space left on device" in caplog.messages[0]
+    assert ".ndjson: No space left on device" in caplog.messages[0]
     file.close()

@@ -127,4 +127,4 @@ def test_a_write_is_answered_although_its_node_catches_up_by_a_snapshot() -> Non
                     writer.put("filler", bytes(200_000))
             network.heal()
             assert [put.result().revision] == [each.revision for each in client.history("once")]
-        assert "installs the snapshot" in old.log
+        assert "is installing a snapshot" in old.log

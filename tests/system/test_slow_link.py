@@ -14,7 +14,7 @@ def test_large_entries_arrive_and_so_does_every_heartbeat() -> None:
     """The first entry takes 8 s, which is longer than any election timeout."""
     with partitionable_cluster(**STEADY) as (cluster, network):
         last = catch_up(cluster, network, [500_000, 100_000, 100_000, 100_000])
-        assert "installs the snapshot" not in last
+        assert "is installing a snapshot" not in last
 
 
 def test_a_snapshot_arrives_and_so_does_every_heartbeat() -> None:
@@ -29,7 +29,7 @@ def test_a_snapshot_arrives_and_so_does_every_heartbeat() -> None:
     }
     with partitionable_cluster(**STEADY, limits=limits) as (cluster, network):
         last = catch_up(cluster, network, [150_000] * 10, ready="the log now begins at")
-        assert "installs the snapshot" in last
+        assert "is installing a snapshot" in last
 
 
 def catch_up(cluster: Cluster, network: Network, sizes: list[int], ready: str = "") -> str:

@@ -65,9 +65,9 @@ async def test_the_largest_message_and_one_byte_more(caplog: pytest.LogCaptureFi
         assert not caught.value.sent
         assert handled == before
         wanted = MAX_BYTES + 1
-        with pytest.raises(Unreachable, match="did not answer"):
+        with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", b"x", 0.05)
-        await until(lambda: "was not sent" in caplog.text)
+        await until(lambda: "dropped a response" in caplog.text)
         wanted = 1
         assert await client.call("a", b"x", 5) == b"\0"
 
@@ -125,12 +125,12 @@ async def test_no_answer_is_a_timeout_and_a_broken_handler_is_logged(
         await eventually(lambda: client.call("a", b"good", 5))
         for request in (b"silent", b"broken", b"silent", b"broken"):
             with pytest.raises(
-                Unreachable, match=r"a \(tcp://.*\) did not answer within"
+                Unreachable, match=r"a \(tcp://.*\) did not respond within"
             ) as caught:
                 await client.call("a", request, 0.05)
             assert caught.value.sent
             assert await client.call("a", b"good", 5) == b"good"
-    assert caplog.text.count("could not be handled") == 2
+    assert caplog.text.count("failed to handle a request") == 2
     assert "ZeroDivisionError" in caplog.text
 
 
@@ -273,7 +273,7 @@ async def test_plaintext_must_be_allowed_to_who_dials(
 ) -> None:
     """Whatever address the other members have for it."""
     monkeypatch.setattr(calling_end, "LOOK_INTERVAL", 0.01)
-    why = "its address is not encrypted; give it a tls"
+    why = "its address is not encrypted; change it to a tls"
     async with transport(echo) as server, caller(allow_plaintext=False) as client:
         client.set_peer("a", server.address)
         assert why in (client.trouble_with("a") or "")

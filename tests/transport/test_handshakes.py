@@ -39,7 +39,7 @@ async def test_who_does_not_finish_the_handshake_is_disconnected(monkeypatch, ca
                     await until_closed(stranger)
             async with await as_member(a) as without_greeting:
                 await until_closed(without_greeting)
-        assert caplog.text.count("that sent nothing valid, the last from 127.0.0.1") == 3
+        assert caplog.text.count("not complete the handshake, the latest from 127.0.0.1") == 3
         assert link.is_open
 
 

@@ -124,7 +124,7 @@ async def test_a_client_that_never_reads_its_answers_is_disconnected(
                 await stream.send_all(REQ_HELLO)
                 while True:
                     await stream.send_all(request)
-            assert "accepts no answers" in caplog.text
+            assert "does not read its responses" in caplog.text
             assert await client.call("a", b"x", 5) == b"x"
 
 
@@ -153,7 +153,7 @@ async def test_the_longest_silent_connection_goes_when_there_are_too_many(
                 await until_closed(stream)
             await idle[-1].send_all(frame(b"", 5))
             await receive_exactly(idle[-1], 12)
-    assert caplog.text.count("more than 10 connections") == 9
+    assert caplog.text.count("more than 10 peer connections") == 9
 
 
 async def test_connections_that_come_and_go_leave_nothing_behind() -> None:

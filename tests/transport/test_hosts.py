@@ -86,7 +86,7 @@ async def test_a_refused_connection_is_reported_until_the_peer_listens(
             taken.close()
             async with transport(echo, address):
                 await eventually(lambda: client.call("a", b"x", 5))
-                await until(lambda: f"connected to a ({address}) again" in caplog.messages)
+                await until(lambda: f"reconnected to a ({address})" in caplog.messages)
                 assert client.trouble_with("a") is None
 
 
@@ -171,7 +171,7 @@ async def test_without_tls_a_node_names_the_cause_instead(names, caplog):
     async with node("tcp://a:0") as server:
         assert "cannot resolve the name a" in server.warning
         names["a"] = ["127.0.1.1"]
-        await until(lambda: "a is the loopback address 127.0.1.1 here" in server.warning)
+        await until(lambda: "a resolves to the loopback address 127.0.1.1" in server.warning)
         assert server.warning in caplog.messages
         server.address = str(server._server._listening.address)
         assert listens(server, "127.0.1.1")
@@ -199,7 +199,7 @@ async def test_a_node_waits_for_its_address_and_calls_nobody_meanwhile(
         await trio.sleep(0.05)
         assert caplog.messages == [server.warning]
         assert await trouble(server, "a", client.address) is None
-        with pytest.raises(Unreachable, match="waits for its own address"):
+        with pytest.raises(Unreachable, match="waiting for its listen address"):
             await server.call("a", b"x", 5)
         here.add("127.0.0.3")
         assert await reaches(server, client.address)

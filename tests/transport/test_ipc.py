@@ -77,7 +77,7 @@ async def test_the_socket_of_a_living_node_is_left_alone(scheduler: Scheduler, p
 
 async def test_a_file_that_is_no_socket_is_left_alone(scheduler: Scheduler, path: Path) -> None:
     await trio.Path(path).write_text("precious")
-    with trio.fail_after(10), pytest.raises(CannotListen, match="this file is not a socket"):
+    with trio.fail_after(10), pytest.raises(CannotListen, match="exists and is not a socket"):
         await Transport(scheduler, f"ipc://{path}", max_message_bytes=100).serve(unanswered)
     assert await trio.Path(path).read_text() == "precious"
 

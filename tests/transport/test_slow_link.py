@@ -37,7 +37,7 @@ async def test_large_messages_arrive_over_a_slow_link(monkeypatch: pytest.Monkey
             nursery.start_soon(call, b"one" + bytes(LARGE))
             nursery.start_soon(call, b"other" + bytes(LARGE))
             await started.wait()
-            with pytest.raises(Unreachable, match="did not answer"):
+            with pytest.raises(Unreachable, match="did not respond"):
                 await client.call("a", b"too impatient", 0.1)
         assert between.accepted == 2, "one beside the other, none anew"
         assert client._peers["a"].under_way == 0
@@ -53,7 +53,7 @@ async def test_a_link_that_is_slower_than_expected_has_more_time_with_each_attem
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
         between.rate = LARGE
-        with pytest.raises(Unreachable, match="did not answer"):
+        with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", bytes(LARGE), 0.01, bulk=True)
         assert await eventually(lambda: client.call("a", bytes(LARGE), 0.01, bulk=True)) == bytes(
             10
@@ -71,7 +71,7 @@ async def test_a_peer_that_was_away_is_not_taken_for_slow(
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
         between.frozen = lambda _: True
-        with pytest.raises(Unreachable, match="did not answer"):
+        with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", bytes(LARGE), 0.01, bulk=True)
         known = client._peers["a"]
         assert known._pace < peer.PACE
@@ -130,7 +130,7 @@ async def test_a_dead_connection_is_replaced_however_much_is_on_its_way(
         await eventually(lambda: client.call("a", b"x", 5))
         between.frozen = lambda number: number == 1
         began = trio.current_time()
-        with pytest.raises(Unreachable, match="did not answer"):
+        with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", bytes(LARGE), 0.1, bulk=True)
         assert trio.current_time() - began > 1
         assert await eventually(lambda: client.call("a", b"y", 5, bulk=True)) == b"y"

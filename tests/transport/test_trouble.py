@@ -170,7 +170,7 @@ async def test_a_connection_whose_packets_vanish_is_replaced(
         await eventually(lambda: client.call("a", b"x", 5))
         before = between.accepted
         between.frozen = lambda number: number <= before
-        with pytest.raises(Unreachable, match="did not answer"):
+        with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", b"x", 0.05)
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
         assert between.accepted > before

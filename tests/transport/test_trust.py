@@ -25,7 +25,10 @@ async def reaches(one, name, other):
 
 async def assert_locked_out(a, name, other, why=NOT_LISTED):
     """`a` neither calls `other` as `name`, nor answers it."""
-    assert await trouble(a, name, other.address) == f"its certificate is not trusted here: {why}"
+    assert (
+        await trouble(a, name, other.address)
+        == f"its certificate is not trusted by this node: {why}"
+    )
     assert (await trouble(other, "a", a.address)).startswith("it does not trust the certificate")
     assert other.is_refused_by("a")
     assert not a.is_refused_by(name)
@@ -84,7 +87,7 @@ async def test_waiting_requests_of_a_removed_member_are_dropped():
 
 async def test_a_member_cannot_answer_for_another():
     async with member("a", listing("b", "c")) as a, member("b", listing("a")) as b:
-        assert (await trouble(a, "c", b.address)).endswith("it is for 'b', not for 'c'")
+        assert (await trouble(a, "c", b.address)).endswith("it was issued for 'b', not for 'c'")
 
 
 async def test_a_certificate_that_python_cannot_decode_ends_no_node():
@@ -99,7 +102,7 @@ async def test_a_node_changes_its_key():
     async with pair(senders=senders) as (a, b):
         a.set_trust(Trust({old.certificate: "b", new.certificate: "b", b"damaged": "c"}))
         assert await reaches(a, "b", b)
-        with pytest.raises(CredentialsError, match="key cannot be used"):
+        with pytest.raises(CredentialsError, match="cannot use this node's key"):
             b.use_key(OwnKey(new.certificate, old.key))
         assert await b.call("a", b"x", 5) == b"x"
         b.use_key(new)
@@ -167,7 +170,7 @@ def test_only_plain_self_signed_certificates_may_be_listed():
         (b"", "not an X.509"),
         (good + authority.certificate, "not an X.509"),
         (good * 20, "more than 2048 bytes"),
-        (authority.certificate, "of an authority"),
+        (authority.certificate, "a CA certificate"),
         (key_of("c", signer=authority).certificate, "not self-signed"),
     ):
         with pytest.raises(CredentialsError, match=why):

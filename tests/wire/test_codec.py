@@ -247,7 +247,7 @@ def test_every_flipped_bit_of_an_entry_is_refused() -> None:
         for bit in range(8):
             changed = bytearray(data)
             changed[position] ^= 1 << bit
-            with pytest.raises(DecodeError, match="damaged"):
+            with pytest.raises(DecodeError, match="corrupt"):
                 codec.decode(bytes(changed))
 
 
@@ -378,7 +378,7 @@ def test_a_configuration_with_an_invalid_name_is_refused() -> None:
     snapshot = InstallSnapshotRequest(7, 5, 4, bad, 3, 2)
     append = AppendEntriesRequest(7, 4, 5, 3, 1, entries)
     for message in (snapshot, append):
-        with pytest.raises(DecodeError, match="not the name of a node") as caught:
+        with pytest.raises(DecodeError, match="not a valid node name") as caught:
             codec.decode(codec.encode(envelope(message)))
         assert caught.value.reason.isprintable()
 
@@ -403,9 +403,9 @@ def test_another_protocol_is_recognised() -> None:
 @pytest.mark.parametrize(
     ("entries", "reason"),
     [
-        ((entry(6, 5),), "entry 6 is in the place of entry 5"),
-        ((entry(5, 5), entry(5, 5)), "entry 5 is in the place of entry 6"),
-        ((entry(5, 5), entry(7, 5)), "entry 7 is in the place of entry 6"),
+        ((entry(6, 5),), "expected entry 5, found entry 6"),
+        ((entry(5, 5), entry(5, 5)), "expected entry 6, found entry 5"),
+        ((entry(5, 5), entry(7, 5)), "expected entry 6, found entry 7"),
         ((entry(5, 4),), "entry 5 has term 4"),
         ((entry(5, 6), entry(6, 5)), "entry 6 has term 5"),
         ((entry(5, 8),), "entry 5 has term 8"),
@@ -442,7 +442,7 @@ def test_entries_in_the_header_are_refused() -> None:
 @pytest.mark.parametrize("message", SAMPLES[2:], ids=sample_id)
 def test_bytes_after_a_message_without_entries_are_refused(message: Any) -> None:
     sent = codec.encode(envelope(message))
-    with pytest.raises(DecodeError, match="1 bytes too many"):
+    with pytest.raises(DecodeError, match="1 trailing bytes"):
         codec.decode(sent + b"\0")
 
 
