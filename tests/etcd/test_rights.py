@@ -116,7 +116,7 @@ def test_changes_reach_open_connections(desk):
     desk.ctl("kv put /app/k secret")
     assert [*map(has_ended, (app, gone, stays))] == [True, True, False]
     assert DENIED[1] in next(desk.client("app").stream("Watch", WATCH))["cancel_reason"]
-    desk.node.wait_for_log("not listed in `raftctl clients`")
+    desk.node.wait_for_log("neither listed in `raftctl clients`")
 
     Path("both.pem").write_text(Path("stays.pem").read_text() + Path("gone.pem").read_text())
     desk.ctl("clients add stays both.pem --write /app/")
@@ -178,13 +178,13 @@ def test_the_commands_explain_mistakes(desk):
         ("add x app.pem", 2, "--read PREFIX"),
         ("add x --all --read a", 2, "or else --all"),
         ("add x --write=", 2, "is empty"),
-        ("add x --read raftd/jobs", 2, "not for remote clients"),
-        ("add plaintext@::1 --all", 2, "a client's name"),
+        ("add x --read raftd/jobs", 2, "remote clients cannot access"),
+        ("add plaintext@::1 --all", 2, "a client name must"),
         ("add \udcff --all", 2, "printable"),
         ("add x app.key --all", 2, "has no certificate"),
-        ("add x cut.pem --all", 2, "is not valid"),
+        ("add x cut.pem --all", 2, "is invalid"),
         ("add x missing --all", 1, "cannot read missing"),
-        ("add x app.pem --all", 6, 'the certificate of "app"'),
+        ("add x app.pem --all", 6, 'already belongs to "app"'),
         ("remove x", 5, 'client "x" does not exist'),
         ("ca", 6, "no member has a CA certificate"),
     ]:

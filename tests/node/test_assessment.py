@@ -82,7 +82,7 @@ def test_what_is_under_way_cannot_be_forced() -> None:
     network.partition(["n1"], ["n2", "n3"])
     network.change("n1", RemoveMember("n3"))
     report = assess(network["n1"].state, network.now, RemoveMember("n2"))
-    assert (report.refused or "").endswith("is still under way: one change at a time")
+    assert (report.refused or "").endswith("is still in progress: one change at a time")
     assert not report.forcible
 
 

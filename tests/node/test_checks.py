@@ -125,7 +125,7 @@ async def test_a_node_with_another_state_stops_serving(
         await until(lambda: bad.node.core.health.wrong_state is not None)
         await checked(cluster, bad.name)
         assert good.node.core.health.wrong_state is leader.node.core.health.wrong_state is None
-        assert "differs from the cluster's" in (bad.node.report().problem or "")
+        assert "diverged from the cluster's" in (bad.node.report().problem or "")
         for call in (bad.get("k1"), bad.get("k1", stale=True), bad.put("k1", "x")):
             with pytest.raises(Refused, match="use another node"):
                 await call

@@ -236,8 +236,8 @@ async def test_what_would_lose_the_quorum_is_refused_unless_forced(
     ("what", "why"),
     [
         (RemoveMember("n9"), "there is no member n9"),
-        (PromoteMember("n1"), "n1 is a voter already"),
-        (AddMember("n1", "tcp://x.test:1"), "n1 is a member already"),
+        (PromoteMember("n1"), "n1 is already a voter"),
+        (AddMember("n1", "tcp://x.test:1"), "n1 is already a member"),
     ],
 )
 async def test_what_makes_no_sense_is_refused_even_by_force(

@@ -146,7 +146,7 @@ def test_a_failed_agent_is_reported_until_it_is_repaired_or_disabled(host):
     found = findings(host)
     assert "/etc/raftd/units/app.toml" in found["agent-failed", "app.service"]["cause"]
     assert "such.service on this host" in found["agent-failed", r"no\x2dsuch.service"]["cause"]
-    assert "app.service: its agent has failed on node1: " in host.out("raftctl", "units")
+    assert "app.service: the agent has failed on node1: " in host.out("raftctl", "units")
 
     host.run("systemctl", "disable", missing)
     host.sh(f"rm /etc/raftd/units/app.toml; systemctl start {ELECT}")

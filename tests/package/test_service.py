@@ -161,7 +161,7 @@ def test_a_leader_that_is_stopped_hands_over_first(cluster: Machine) -> None:
     first = leader_known_to_all(cluster)
     cluster.run("systemctl", "stop", f"raftd@{first}")
     assert cluster.show(f"raftd@{first}", "Result") == "success"
-    assert f"{first} hands leadership of term" in cluster.journal("-u", f"raftd@{first}")
+    assert f"{first} is transferring leadership to" in cluster.journal("-u", f"raftd@{first}")
     other = "node1" if first != "node1" else "node2"
     cluster.until(f"raftctl --node {other} kv put after stop")
 
@@ -201,7 +201,7 @@ def test_a_reload_reads_the_log_levels_and_a_bad_one_changes_nothing(host: Machi
 def test_the_journal_has_fields_to_ask_for_and_explains_events(host: Machine) -> None:
     start(host)
     (entry,) = host.entries("RAFTD_NODE=node1", "MESSAGE_ID=9257a00d59d24c7394a2e19f11033039")
-    assert entry["MESSAGE"] == "raft: node1 leads term 1"
+    assert entry["MESSAGE"] == "raft: node1 became leader in term 1"
     told = {key: entry[key] for key in ("RAFTD_TERM", "RAFTD_PEER", "RAFTD_MODULE", "PRIORITY")}
     assert told == {
         "RAFTD_TERM": "1",

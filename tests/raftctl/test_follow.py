@@ -190,7 +190,7 @@ def test_when_the_daemon_goes_away_it_says_how_to_go_on(
     assert [json.loads(line)["index"] for line in result.text.splitlines()] == [1, 2]
     assert result.code == 3
     assert result.err == (
-        f"raftctl: no raftd at {daemon.path}: it closed the connection before it had answered; "
+        f"raftctl: no raftd at {daemon.path}: it closed the connection before responding; "
         "when it is back, resume with `raftctl log tail -f --from 2`\n"
     )
 

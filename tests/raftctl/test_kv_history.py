@@ -172,7 +172,7 @@ def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raft
             {"items": [canned.item(b"k2", b"v")], "more": True, "revision": 8},
             "the key did not exist after revision 8",
         ),
-        (TRIMMED, "the history before revision 5 is gone (limits.history_bytes)"),
+        (TRIMMED, "the history before revision 5 has been trimmed (limits.history_bytes)"),
     ],
 )
 def test_revert_to_what_is_not_there(

@@ -155,7 +155,7 @@ def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -
         (("--put", "k"), "", "Option '--put' requires 2 arguments."),
         (("-",), "nonsense", "- is not JSON: "),
         (("-",), "[" * 100_000, "- is not JSON: "),
-        (("-",), "[]", '-: write one object with "compare", "then" and "otherwise"'),
+        (("-",), "[]", '-: expected one object with "compare", "then" and "otherwise"'),
         (("-",), '{"if": []}', '-: unknown field "if"; did you mean "compare"?'),
     ],
 )

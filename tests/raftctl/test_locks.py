@@ -148,7 +148,7 @@ def test_a_lock_may_be_broken_although_nobody_has_answered(
 ) -> None:
     daemon.answers["Close"] = Error("io.raftd.Leases.OutcomeUnknown", {"reason": "silence"})
     result = raftctl("locks", "break", "backup", "--reason", "it hangs")
-    assert (result.code, "it may still be done" in result.err) == (9, True)
+    assert (result.code, "may still take effect" in result.err) == (9, True)
 
 
 def test_there_must_be_a_daemon_a_name_and_a_command(raftctl: Raftctl) -> None:

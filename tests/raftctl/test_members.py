@@ -113,11 +113,11 @@ def test_a_refusal_ends_with_6(
 
 
 def test_a_change_that_is_already_done_ends_with_0(daemon: FakeDaemon, raftctl: Raftctl) -> None:
-    daemon.answers["ChangeMembers"] = report(refused="node3 is a voter already", already=True)
+    daemon.answers["ChangeMembers"] = report(refused="node3 is already a voter", already=True)
     result = raftctl("members", "promote", "node3")
     assert (result.code, result.text, result.err) == (
         0,
-        "nothing to do: node3 is a voter already\n",
+        "nothing to do: node3 is already a voter\n",
         "",
     )
     assert raftctl("members", "promote", "node3", "-o", "json").code == 0

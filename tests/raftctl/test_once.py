@@ -195,7 +195,7 @@ def test_the_leaders_clock_counts_only_if_most_others_agree(
     """This host itself leads, and its clock was set to the wrong day."""
     store.others_ahead_ms = others
     result = raftctl(*CLAIM)
-    assert (result.code, "the clock of node2, the leader," in result.err) == (code, code > 0)
+    assert (result.code, "the clock of the leader node2" in result.err) == (code, code > 0)
 
 
 @pytest.mark.parametrize("error_ms", [-24 * HOUR_MS, HOUR_MS // 5, 24 * HOUR_MS])

@@ -157,12 +157,10 @@ def test_after_the_reboot_the_turn_is_free_when_the_checks_succeed(
 ) -> None:
     cluster.has_turn("node1")
     cluster.boot, cluster.needed = "boot2", False
-    cluster.check = "/etc/raftd/healthy.d/web has failed with status 1"
+    cluster.check = "/etc/raftd/healthy.d/web exited with status 1"
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (1, ["check"])
-    assert (
-        "/etc/raftd/healthy.d/web has failed with status 1: no other host may reboot" in result.err
-    )
+    assert "/etc/raftd/healthy.d/web exited with status 1: no other host may reboot" in result.err
     cluster.check = None
     assert raftctl(*NEEDED).code == 0
     assert cluster.done[1:] == ["check", "undrain", "free"]
@@ -185,7 +183,7 @@ def test_a_pipe_receives_the_reason_during_the_wait(cluster, raftctl, output):
     received = []
     cluster.later = lambda: received.append(sys.stdout.bytes.getvalue())
     raftctl("reboot", "--wait", "10", *output)
-    assert b"node2 has the turn" in received[0]
+    assert b"node2 has had the turn" in received[0]
 
 
 def test_a_host_that_was_drained_before_stays_drained(cluster: Cluster, raftctl: Raftctl) -> None:
@@ -235,7 +233,7 @@ def test_the_timer_does_not_wait_for_the_turn_of_another_host(
     cluster.has_turn("node2")
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done, cluster.now) == (0, [], NOON)
-    assert result.text.startswith("node2 has the turn to reboot since 2025-11-23T12:00:00Z: ")
+    assert result.text.startswith("node2 has had the turn to reboot since 2025-11-23T12:00:00Z: ")
 
 
 @pytest.mark.parametrize("needed", [True, False])
@@ -249,7 +247,7 @@ def test_a_host_that_does_not_return_is_reported_by_all_others(
     cluster.has_turn("node2", minutes=31)
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, [])
-    assert "it does not answer; `raftctl kv delete raftd/reboot` lets other hosts" in result.err
+    assert "it does not respond; run `raftctl kv delete raftd/reboot` to let other" in result.err
 
 
 def test_the_turn_of_a_host_that_is_no_longer_a_member_is_free(
@@ -266,7 +264,7 @@ def test_without_this_host_there_would_be_no_quorum_so_it_does_not_reboot(
     cluster.status = canned.one_down()
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, [])
-    assert "cannot write without node1: no answer from node3" in result.err
+    assert "cannot write without node1: no response from node3" in result.err
     assert cluster.now >= NOON + 5, "it looks again until --timeout"
     cluster.status = canned.no_quorum()
     assert raftctl(*NEEDED).code == 6
@@ -309,7 +307,7 @@ def test_a_host_whose_reboot_is_delayed_keeps_the_turn(
     raftctl("reboot")
     cluster.stopping = True
     cluster.done.clear()
-    assert "this host reboots already" in "".join(map(str, raftctl(*words)))
+    assert "this host is already rebooting" in "".join(map(str, raftctl(*words)))
     assert cluster.done == []
 
 
@@ -339,7 +337,7 @@ def test_the_timer_leaves_it_to_a_person_who_waits(cluster: Cluster, raftctl: Ra
     cluster.alone = False
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (0, [])
-    assert result.text == "another `raftctl reboot` works on this host\n"
+    assert result.text == "another `raftctl reboot` is running on this host\n"
 
 
 def test_nothing_reboots_while_packages_are_installed(cluster: Cluster, raftctl: Raftctl) -> None:
@@ -363,14 +361,14 @@ def test_a_person_waits_until_the_other_host_is_back(cluster: Cluster, raftctl: 
     cluster.later = come_back
     result = raftctl("reboot")
     assert (result.code, cluster.done) == (0, ["take", "drain", "reboot"])
-    assert result.text.count("node2 has the turn to reboot") == 1
+    assert result.text.count("node2 has had the turn to reboot") == 1
 
 
 def test_a_person_can_wait_for_a_limited_time(cluster: Cluster, raftctl: Raftctl) -> None:
     cluster.has_turn("node2")
     result = raftctl("reboot", "--wait", "1min")
     assert (result.code, cluster.done, cluster.now) == (6, [], NOON + 60)
-    assert result.err.startswith("raftctl: refused: node2 has the turn to reboot since")
+    assert result.err.startswith("raftctl: refused: node2 has had the turn to reboot since")
     assert raftctl("reboot", "--wait", "0").code == 6
     assert cluster.now == NOON + 60
     assert raftctl("reboot").code == 6
@@ -394,7 +392,7 @@ def test_only_root_may_reboot_but_everybody_may_look(
     assert raftctl("reboot", "--status").text == "no reboot is in progress\n"
     assert json.loads(raftctl("reboot", "--status", "-o", "json").text) == {"turn": None}
     cluster.has_turn("node2")
-    assert "since 2025-11-23T12:00:00Z: it works; see" in raftctl("reboot", "--status").text
+    assert "since 2025-11-23T12:00:00Z: its node is healthy;" in raftctl("reboot", "--status").text
     found = json.loads(raftctl("reboot", "--status", "-o", "json").text)
     assert found == {"turn": {"node": "node2", "since_ms": int(NOON * 1000)}}
 
@@ -438,7 +436,7 @@ def test_a_window_begins_with_its_first_minute_and_may_last_over_midnight(
 def test_a_wrong_window_is_refused(cluster: Cluster, raftctl: Raftctl, text: str) -> None:
     result = raftctl(*NEEDED, "--window", text)
     assert (result.code, cluster.done) == (2, [])
-    assert f"{text!r} is not a time of the day such as 02:00-05:00, or never." in result.err
+    assert f"{text!r} is not a time window such as 02:00-05:00, or never." in result.err
 
 
 def test_a_window_is_only_for_the_timer(raftctl: Raftctl) -> None:
@@ -455,7 +453,7 @@ def test_the_status_reports_a_host_that_keeps_the_turn(
     cluster.has_turn("node2", minutes=29)
     assert (raftctl("status", "--check").code, "Problems" in raftctl("status").text) == (0, False)
     cluster.has_turn("node2", minutes=45)
-    warning = "has had the turn to reboot for 45 min, so no other host can"
+    warning = "has had the turn to reboot for 45 min, which blocks other hosts"
     assert f"node2  {warning}\n" in raftctl("status").text
     checked = raftctl("status", "--check")
     assert (checked.code, checked.text) == (1, f"RAFTD WARNING: node2: {warning}\n")

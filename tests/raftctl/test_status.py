@@ -259,4 +259,4 @@ def test_a_daemon_that_is_stopped_is_not_waited_for(daemon: FakeDaemon, raftctl:
     daemon.answers["GetStatus"] = SILENCE
     result = raftctl("status", "--timeout", "0.1")
     assert result.code == 4
-    assert result.err == f"raftctl: no answer from {daemon.path} within 0.1 s\n"
+    assert result.err == f"raftctl: no response from {daemon.path} within 0.1 s\n"

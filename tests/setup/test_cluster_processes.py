@@ -66,7 +66,7 @@ def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
     """pitfall 1"""
     with running(tmp_path) as process:
         started = "".join(read_until(process, "node3 started, pid"))
-        read_until(process, "leads term")
+        read_until(process, "became leader in term")
         kv(tmp_path, "node1", "put", "key", "value")
         match = re.search(r"node2 started, pid (\d+)", started)
         assert match
@@ -78,7 +78,7 @@ def test_a_cluster_starts_again_with_its_data(tmp_path: Path) -> None:
         assert "node1 stopped" in said
         assert process.wait(PATIENCE_S) == 0
     with running(tmp_path) as process:
-        read_until(process, "leads term")
+        read_until(process, "became leader in term")
         assert kv(tmp_path, "node2", "get", "key") == "value"
         # While node3 is still starting, SIGTERM would kill it instead of stopping it.
         wait_until(lambda: answers(tmp_path, "node3"), "node3 is up")

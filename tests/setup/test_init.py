@@ -103,7 +103,7 @@ def test_the_examples_work_without_a_terminal(tmp_path: Path) -> None:
         (("node1=a:b",), "the port is not a number"),
         (("node1=a:99999",), "the port is not a number"),
         (("node1=0.0.0.0",), "is a wildcard address"),
-        (("node1=-",), "write tcp://HOST:PORT"),
+        (("node1=-",), "use tcp://HOST:PORT"),
         (("node1=::1", "node1=::1"), "node1 is given twice"),
         (("node1=::1", "node2=[::1]:7001"), "tcp://[::1]:7001 is given twice"),
         (("--trust-network", "node1=192.0.2.11"), "none of these addresses belongs to this host"),

@@ -257,7 +257,7 @@ def test_leader_hands_over_before_it_stops(number: signal.Signals) -> None:
             load.wait_for_acknowledged(50)
             successor = cluster.wait_for_leader()
         assert successor is not leader
-        assert "hands leadership" in leader.log_of_this_life
+        assert "is transferring leadership" in leader.log_of_this_life
         leader.start()
         cluster.wait_for_leader()
         cluster.wait_until_converged()

@@ -52,15 +52,15 @@ def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
         follower.start()
         follower.wait_until_up()
         fill(leader, 5)
-        wait_until(lambda: "differs from the cluster's" in problem(follower), "it finds out")
+        wait_until(lambda: "diverged from the cluster's" in problem(follower), "it finds out")
         follower.wait_for_log("rejects reads and writes")
         with follower.client() as client, pytest.raises(CallError, match="Refused"):
             client.get("key3")
-        assert "ask another node" in raftctl(follower, "kv", "put", "a", "b", status=6)
+        assert "use another node" in raftctl(follower, "kv", "put", "a", "b", status=6)
         assert problem(leader) == ""
         follower.kill()
         follower.start()
-        wait_until(lambda: "differs from the cluster's" in problem(follower), "it still knows")
+        wait_until(lambda: "diverged from the cluster's" in problem(follower), "it still knows")
         assert "has the leader's state" in raftctl(follower, "reseed")
         wait_until(lambda: not problem(follower), "it is well again")
         cluster.wait_until_converged()
@@ -90,7 +90,7 @@ def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path
         then = raftctl(leader, "state", "--at", index - 1, "key0")
         assert "changed" not in then
         assert "changed" in raftctl(leader, "state", "--at", index, "key0")
-        assert "no state after" in raftctl(leader, "state", "--at", index + 999, status=5)
+        assert "is not available" in raftctl(leader, "state", "--at", index + 999, status=5)
 
 
 def test_a_node_that_is_far_behind_comes_back() -> None:

@@ -44,8 +44,8 @@ def test_an_encrypted_cluster_survives_its_leader_and_hears_no_stranger() -> Non
         assert first.wait_until_up()["leader"] is None
         wait_until(
             lambda: (
-                "is not trusted here" in str(_problem(second, first.name))
-                and "is not trusted here" in str(_problem(first, second.name))
+                "is not trusted by this node" in str(_problem(second, first.name))
+                and "is not trusted by this node" in str(_problem(first, second.name))
             ),
             "both say why",
         )

@@ -105,7 +105,7 @@ async def test_who_dials_needs_a_certificate_of_the_authority(place: Path) -> No
             plain = server.address.removeprefix("tls+")
             assert "is not connected" in await _is_refused(client, "node1", plain)
             why = await _is_refused(client, "node2", server.address)
-            lacking = "it accepts only encrypted connections, and this node has no [tls]"
+            lacking = "it requires TLS, but this node has no [tls] section"
             assert why.endswith(lacking)
             assert client.trouble_with("node2") == f"{server.address}: {lacking}"
         assert echo.heard == []
@@ -177,7 +177,7 @@ async def test_connections_with_a_revoked_certificate_end(tmp_path: Path) -> Non
             else:
                 assert await eventually(partial(nodes[one].call, other, b"x", 5)) == b"x"
         why = await _trouble(nodes["node3"], of(tmp_path, "node1"), "node3")
-        assert why == "its certificate is not trusted here: certificate revoked"
+        assert why == "its certificate is not trusted by this node: certificate revoked"
 
 
 async def test_a_list_that_revokes_a_peer_is_refused(tmp_path: Path) -> None:
@@ -215,7 +215,7 @@ async def test_the_newest_valid_list_is_used(
     ):
         client.set_peer("node1", server.address)
         server.refuse_revoked("no list")
-        assert "the cluster's list of revoked certificates is not used" in caplog.text
+        assert "ignoring the cluster's certificate revocation list" in caplog.text
         server.refuse_revoked(old)
         assert await eventually(lambda: client.call("node1", b"x", 5)) == b"x"
         server.refuse_revoked(new)
@@ -253,11 +253,13 @@ async def test_the_reason_for_a_failed_connection_is_reported(place: Path) -> No
     async with transport(Echo(), LISTEN, credentials=own) as server:
         assert await _trouble(server, of(place, "node2")) is None
         assert await _trouble(server, of(place, "node2"), "node3") == (
-            "its certificate is not trusted here: it is for 'node1', not for 'node3'"
+            "its certificate is not trusted by this node: it was issued for 'node1', not for 'node3'"
         )
         why = await _trouble(server, foreign)
         assert why is not None
-        assert why.startswith("its certificate is not trusted here: it is from another authority")
+        assert why.startswith(
+            "its certificate is not trusted by this node: it was issued by another CA"
+        )
         foreign = msgspec.structs.replace(foreign, authority=own.authority)
         why = await _trouble(server, foreign)
         assert why is not None
@@ -266,7 +268,7 @@ async def test_the_reason_for_a_failed_connection_is_reported(place: Path) -> No
     async with transport(Echo()) as plain:
         why = await _trouble(plain, own)
         assert why is not None
-        assert why.startswith("it does not speak TLS (")
+        assert why.startswith("it does not use TLS (")
 
 
 async def test_a_certificate_that_is_out_of_its_time_is_warned_of_until_somebody_trusts_it(
@@ -297,7 +299,7 @@ async def test_the_reason_for_a_failed_connection_is_logged_once(
 
         why = ""
         with trio.fail_after(20):
-            while "its certificate is not trusted here" not in why:
+            while "its certificate is not trusted by this node" not in why:
                 with pytest.raises(Unreachable) as caught:
                     await client.call("node3", b"x", 1)
                 why = str(caught.value)

@@ -73,7 +73,8 @@ def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
         wait_until_equal(cluster, LEVELS[earlier])
         agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
-        assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
+        alarms = ("damaged", "corrupt", "differ", "diverged")
+        assert not any(word in node.log for node in cluster for word in alarms)
         assert not any("corrupt" in node.log for node in cluster)
 
 

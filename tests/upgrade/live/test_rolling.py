@@ -75,7 +75,8 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
             program.stdin.close()
             assert program.wait(60) == 0
         wait_until_equal(cluster)
-        assert not any("damaged" in node.log or "differ" in node.log for node in cluster)
+        alarms = ("damaged", "corrupt", "differ", "diverged")
+        assert not any(word in node.log for node in cluster for word in alarms)
         assert not any("corrupt" in node.log for node in cluster)
 
 
