@@ -7,12 +7,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from raftctl import encoding, units
+from raftctl import encoding, formats
 from raftctl.failure import Failure
 from raftctl.session import Session
 from raftd.client.protocol import SNAPSHOTS
 from raftd.storage import backup
-from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.backup import Backup, InvalidBackup
 
 _WIDTH = 30
 
@@ -34,7 +34,7 @@ def fetch(session: Session, path: Path, at: int | None) -> Backup:
             writer.abandon()
     except (KeyError, TypeError, StopIteration):
         raise Failure("invalid response from the daemon: part of the snapshot is missing") from None
-    except NoBackup as error:
+    except InvalidBackup as error:
         raise Failure(f"the snapshot download is incomplete: {error}; try again") from None
     except OSError as error:
         raise Failure(f"cannot write {path}: {error.strerror}") from None
@@ -57,8 +57,8 @@ class Bar:
         self._shown = now
         filled = "#" * min(_WIDTH, done * _WIDTH // self._whole)
         rate = done / max(now - self._begun, 0.001)
-        left = units.duration(int((self._whole - done) / max(rate, 1) * 1000))
-        text = f"[{filled:{_WIDTH}}] {units.size(done)}, {units.size(int(rate))}/s, {left} left"
+        left = formats.duration(int((self._whole - done) / max(rate, 1) * 1000))
+        text = f"[{filled:{_WIDTH}}] {formats.size(done)}, {formats.size(int(rate))}/s, {left} left"
         print(f"\r{text:79}", end="\r\x1b[K" if ended else "", file=sys.stderr, flush=True)
 
 
@@ -71,7 +71,7 @@ def rows(about: Backup) -> list[tuple[str, Any]]:
         ("Entries", f"up to {about.last_included_index} of term {about.last_included_term}"),
         ("Cluster", about.cluster_id),
         ("Members", members),
-        ("Made", f"{units.moment(about.time_ms)} by {about.node}, raftd {about.version}"),
-        ("Size", units.size(about.size)),
+        ("Made", f"{formats.moment(about.time_ms)} by {about.node}, raftd {about.version}"),
+        ("Size", formats.size(about.size)),
         ("SHA-256", about.sha256),
     ]

@@ -59,7 +59,7 @@ def of_call_failed(error: CallFailed) -> Failure:
 
 
 @contextmanager
-def making_sense() -> Iterator[None]:
+def checked_reply() -> Iterator[None]:
     """Convert a reply that the client library cannot parse into a Failure."""
     try:
         yield

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from raftctl import encoding
-from raftctl.failure import making_sense
+from raftctl.failure import checked_reply
 from raftctl.session import Session
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def pages(
     keys = Keys(prefix, limit=limit, **options)
     while (call := keys.next_call()) is not None:
         reply = session.call(call.method, call.within(session.seconds))
-        with making_sense():  # raftd 0.1 reports no revision
+        with checked_reply():  # raftd 0.1 reports no revision
             items = keys.take(call.answer({"revision": 0} | reply))
         if items:
             yield reply["items"]

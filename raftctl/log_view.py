@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from raftctl import table, units
+from raftctl import formats, table
 from raftctl.printer import Printer
 from raftctl.status_view import span
 from raftctl.table import Cell, Column, Paint
@@ -55,7 +55,7 @@ class EntryLines:
 
     def date(self, entry: Entry) -> list[str]:
         """Return a date line if the date has changed and the entry's own line omits it."""
-        date, has_date, time = units.moment(entry["time_ms"]).partition("T")
+        date, has_date, time = formats.moment(entry["time_ms"]).partition("T")
         date += f" ({'UTC' if time.endswith('Z') else time[8:]})"
         if not self._marks or not has_date or date == self._date:
             return []
@@ -85,14 +85,14 @@ class EntryLines:
     def _texts(self, entry: Entry) -> list[str]:
         precise = self._printer.terminal and self._printer.columns >= _PRECISE_FROM
         kind = clean(entry["kind"])
-        time = units.moment(entry["time_ms"], precise=precise)
+        time = formats.moment(entry["time_ms"], precise=precise)
         return [
             str(entry["index"]),
             str(entry["term"]),
             time.partition("T")[2][:8] or time if self._marks else time,
             self._mark(entry["state"]) if self._marks else clean(entry["state"]),
             _KINDS.get(kind, kind),
-            clean(units.who(entry.get("uid"), entry.get("node"))),
+            clean(formats.who(entry.get("uid"), entry.get("node"))),
             clean(entry["what"]),
         ]
 
@@ -117,14 +117,14 @@ class EntryLines:
 def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> list[str]:
     """Format all fields of an entry except its payload."""
     uid = entry.get("uid")
-    who = units.who(uid, entry.get("node"))
+    who = formats.who(uid, entry.get("node"))
     fields = [
         ("Index", Cell(str(entry["index"]))),
         ("Term", Cell(str(entry["term"]))),
-        ("Time", Cell(units.moment(entry["time_ms"], precise=True))),
+        ("Time", Cell(formats.moment(entry["time_ms"], precise=True))),
         ("State", Cell(entry["state"], _LOOKS.get(entry["state"], ""))),
         ("Kind", Cell(entry["kind"])),
-        ("Who", Cell(who if uid in {None, units.REMOTE_UID} else f"{who} (uid {uid})")),
+        ("Who", Cell(who if uid in {None, formats.REMOTE_UID} else f"{who} (uid {uid})")),
         ("What", Cell(entry["what"])),
         ("Size", Cell(f"{entry['size']} bytes as a record, {len(payload)} of them payload")),
     ]
@@ -156,7 +156,7 @@ def held(info: LogInfo) -> str:
 def information(info: LogInfo, width: int, paint: Paint) -> list[str]:
     entries = span(info["first_index"], info["last_index"])
     snapshot = f"up to {info['snapshot_index']} (term {info['snapshot_term']})"
-    used, size = units.size(info["used_bytes"]), units.size(info["size_bytes"])
+    used, size = formats.size(info["used_bytes"]), formats.size(info["size_bytes"])
     files = len(info["segments"])
     fields = [
         ("Entries", Cell(f"{entries}, the last of term {info['last_term']}")),
@@ -182,8 +182,8 @@ def _segment(segment: Segment) -> list[Cell]:
         Cell(segment["file"]),
         Cell(_range(segment.get("first_index"), segment.get("last_index"))),
         Cell(_range(segment.get("first_term"), segment.get("last_term"))),
-        Cell(units.size(segment["used_bytes"])),
-        Cell(units.size(segment["size_bytes"])),
+        Cell(formats.size(segment["used_bytes"])),
+        Cell(formats.size(segment["size_bytes"])),
     ]
 
 

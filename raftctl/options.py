@@ -123,7 +123,7 @@ class Command(_WithGlobalOptions):
     """A raftctl command without subcommands."""
 
 
-class Runner(Command):
+class WrapperCommand(Command):
     """A command with the arguments NAME COMMAND...
 
     Everything after the first word of COMMAND belongs to COMMAND, including options, with or

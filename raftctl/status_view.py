@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftctl import findings, table, units
+from raftctl import findings, formats, table
 from raftctl.printer import UNLIMITED
 from raftctl.table import Cell, Column, Paint, Row
 from raftctl.text import clean
@@ -54,7 +54,7 @@ def leader(status: Status, now_ms: int) -> str:
     text = f"{name} in term {status['term']}"
     since = status.get("leader_since_ms")
     if since is not None:
-        text += f", since {units.moment(since)} ({units.duration(now_ms - since)} ago)"
+        text += f", since {formats.moment(since)} ({formats.duration(now_ms - since)} ago)"
     return text
 
 
@@ -64,8 +64,8 @@ def contact(member: Member, asked: str) -> Cell:
         return Cell("this node")
     age = member.get("last_contact_ms")
     if member["reachable"]:
-        return Cell("yes" if age is None else f"{units.duration(age)} ago")
-    return Cell("NO, never" if age is None else f"NO, {units.duration(age)} ago", "bad")
+        return Cell("yes" if age is None else f"{formats.duration(age)} ago")
+    return Cell("NO, never" if age is None else f"NO, {formats.duration(age)} ago", "bad")
 
 
 def role(member: Member) -> Cell:
@@ -97,7 +97,7 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     if not status["members"] or status.get("removed"):  # this node cannot know these answers
         del answers[1:4]
     if grace_ms := status.get("grace_ms"):
-        delay = f"up to {units.duration(grace_ms)} slower than usual"
+        delay = f"up to {formats.duration(grace_ms)} slower than usual"
         answers.append(("Failover", Cell(f"{delay}, after a restart or a change of voters")))
     return table.fields(answers, width, paint)
 
@@ -173,8 +173,8 @@ def _log(member: Member) -> Row:
 def _process(member: Member) -> Row:
     disk, uptime = member.get("disk_used_bytes"), member.get("uptime_ms")
     return [
-        Cell("-" if disk is None else units.size(disk)),
-        Cell("-" if uptime is None else units.duration(uptime)),
+        Cell("-" if disk is None else formats.size(disk)),
+        Cell("-" if uptime is None else formats.duration(uptime)),
         Cell(member.get("version") or "-"),
     ]
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from raftctl import services, units
+from raftctl import formats, services
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.findings import CRITICAL, WARNING, make
@@ -103,7 +103,7 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
 def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
     path = quote(str(directory))
     if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
-        cause = f"its disk has only {units.size(free)} free"
+        cause = f"its disk has only {formats.size(free)} free"
         yield make("disk-full", WARNING, name, cause, f"df -h {path}")
     if reads_data and any(directory.iterdir()):
         status, _, error = _raftd("inspect", directory)

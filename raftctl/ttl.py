@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import units
+from raftctl import formats
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.session import Session
@@ -74,7 +74,7 @@ def put(
         raise
     left = held["until_ms"] / 1000 - time.clock_gettime(time.CLOCK_BOOTTIME)
     until_ms = int((time.time() + left) * 1000)
-    words = f", exists until {units.moment(until_ms)}"
+    words = f", exists until {formats.moment(until_ms)}"
     if held["ttl_ms"] > ttl * 1000:
-        words += f": the minimum TTL is {units.duration(held['ttl_ms'])}"
+        words += f": the minimum TTL is {formats.duration(held['ttl_ms'])}"
     return answer, lease | {"ttl_ms": held["ttl_ms"], "until_ms": until_ms}, words

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.config.settings import LIMITS, SETTINGS, Wrong
+from raftd.config.settings import LIMITS, SETTINGS, InvalidSetting
 from raftd.quantities import duration_s, size_bytes
 
 AS_SYSTEMD = {
@@ -75,7 +75,7 @@ def test_settings_take_units():
     assert LIMITS["history_bytes"]("64MiB") == 64 << 20
     assert [LIMITS["history_days"](each) for each in ("2w", "14", 14)] == [14, 14, 14]
     assert SETTINGS["election_timeout_ms"](["700", "1.1s"]) == (700, 1100)
-    with pytest.raises(Wrong, match=r"'36h' is 1\.5 days; use a whole number"):
+    with pytest.raises(InvalidSetting, match=r"'36h' is 1\.5 days; use a whole number"):
         LIMITS["history_days"]("36h")
-    with pytest.raises(Wrong, match="'1GiB' is out of range"):
+    with pytest.raises(InvalidSetting, match="'1GiB' is out of range"):
         LIMITS["entry_bytes"]("1GiB")

@@ -33,7 +33,7 @@ WITHDRAWN_S = 0.05
 """How often the deadline is read after it has passed."""
 
 
-class Keeper:
+class AddressMaintainer:
     """Maintains one floating address. `time_left` returns the seconds until its deadline."""
 
     def __init__(

@@ -21,7 +21,7 @@ from contextlib import suppress
 
 from raftctl.address.deadline import deadline
 from raftctl.address.interface import choose
-from raftctl.address.keeper import Keeper
+from raftctl.address.keeper import AddressMaintainer
 from raftctl.address.kernel import Kernel
 from raftctl.address.name import parse
 from raftctl.address.neighbours import Neighbours
@@ -66,7 +66,7 @@ def _keep(name: str) -> None:
     if link is None:
         raise CannotHave("the interface no longer exists")
     neighbours = Neighbours(wanted.ip, link)
-    keeper = Keeper(
+    keeper = AddressMaintainer(
         place,
         kernel,
         neighbours,

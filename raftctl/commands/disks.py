@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from raftctl import table, units
+from raftctl import formats, table
 from raftctl.completion import complete_disks, complete_files, complete_members
 from raftctl.disk import adding, choosing
 from raftctl.disk.copy import load, locked
@@ -84,7 +84,7 @@ def _as_json(name: str, disk: Disk) -> dict[str, Any]:
 
 def _row(disk: dict[str, Any], copy: dict[str, Any]) -> list[Cell]:
     state = f"{SYNCING} {copy['resync_percent']} %" if copy["state"] == SYNCING else copy["state"]
-    size = copy["size_bytes"] and units.size(copy["size_bytes"])
+    size = copy["size_bytes"] and formats.size(copy["size_bytes"])
     texts = disk["disk"], copy["node"], copy["role"], state, size, copy["device"], disk["directory"]
     return [Cell(clean(each or "-"), "bad" if each == state != CURRENT else "") for each in texts]
 
@@ -93,7 +93,7 @@ def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
     subject = f"The copy of {disk['disk']} on {copy['node']}"
     if copy["state"] != CURRENT or not copy["connected"]:
         since_ms = copy["stale_since_ms"]
-        since = f"; not current since {units.moment(since_ms)}" if since_ms else ""
+        since = f"; not current since {formats.moment(since_ms)}" if since_ms else ""
         yield f"{subject} {copy['description']}{since}"
     if copy["problem"]:
         yield f"{subject} is misconfigured: {copy['problem']}"

@@ -12,10 +12,10 @@ from raftctl import table
 from raftctl.elect import survey
 from raftctl.explain import leaders, moves, outages, records
 from raftctl.failure import Failure
+from raftctl.formats import moment
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftctl.text import clean
-from raftctl.units import moment
 from raftd.quantities import duration_s
 
 _EXAMPLES = """

@@ -13,9 +13,9 @@ from raftctl.exit_codes import ExitCode
 from raftctl.explain import leaders, records
 from raftctl.explain.services import explain_unit
 from raftctl.failure import Failure
+from raftctl.formats import duration, moment
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
-from raftctl.units import duration, moment
 
 _EXAMPLES = """
 raftctl explain           the last leader change

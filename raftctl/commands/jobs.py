@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftctl import table, units
+from raftctl import formats, table
 from raftctl.completion import complete_jobs
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -101,7 +101,7 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
     age_ms = now_ms - run.started_ms
     duration_ms = None if run.ended_ms is None else run.ended_ms - run.started_ms
     if is_last and is_overdue(run, now_ms):
-        status = Cell(f"OVERDUE: has not run for {units.duration(age_ms)}", "bad")
+        status = Cell(f"OVERDUE: has not run for {formats.duration(age_ms)}", "bad")
     elif run.result == SUCCESS:
         status = Cell("success")
     elif run.result is not None:
@@ -114,9 +114,9 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
         status = Cell("its end is not known", "strong")
     return [
         Cell(job),
-        Cell(units.moment(run.started_ms)),
+        Cell(formats.moment(run.started_ms)),
         Cell(run.node),
-        Cell("-" if duration_ms is None else units.duration(duration_ms)),
+        Cell("-" if duration_ms is None else formats.duration(duration_ms)),
         status,
     ]
 

@@ -12,7 +12,7 @@ import click
 from raftctl import encoding, ttl
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure, making_sense
+from raftctl.failure import Failure, checked_reply
 from raftctl.keys import pages
 from raftctl.listing import show
 from raftctl.options import Group, exactly_one, pass_session
@@ -236,7 +236,7 @@ def _delete_all(session: Session, prefix: bytes) -> None:
     while (call := steps.next_call()) is not None:
         try:
             reply = session.call(call.method, call.within(session.seconds), changes=True)
-            with making_sense():
+            with checked_reply():
                 steps.take(call.answer(reply))
         except Failure as failure:
             if not steps.deleted:

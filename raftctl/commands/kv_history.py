@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding, table, units
+from raftctl import encoding, formats, table
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure, making_sense
+from raftctl.failure import Failure, checked_reply
 from raftctl.options import Command, pass_session
 from raftctl.printer import Printer
 from raftctl.session import Session
@@ -150,7 +150,7 @@ def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[
     past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
     while (call := past.next_call()) is not None:
         reply = session.call(call.method, parameters | call.within(session.seconds))
-        with making_sense():
+        with checked_reply():
             events = past.take(call.answer(reply))
         if events:
             yield reply["events"][: len(events)]
@@ -216,8 +216,8 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
     rows = [
         [
             str(event["revision"]),
-            units.moment(event["time_ms"]) if event["time_ms"] else "-",
-            clean(units.who(event["uid"], event["node"], event.get("client"))),
+            formats.moment(event["time_ms"]) if event["time_ms"] else "-",
+            clean(formats.who(event["uid"], event["node"], event.get("client"))),
             _change_in_words(event),
             show(encoding.from_wire(event["key"])),
             show(_value(event) or b""),
@@ -251,6 +251,6 @@ def _differences(printer: Printer, event: Event, before: Item | None) -> list[st
             unified_diff(old.decode().splitlines(), new.decode().splitlines(), lineterm="")
         )[2:]
     except UnicodeDecodeError:
-        return [f"  (not text: {units.size(len(old))} before, {units.size(len(new))} now)"]
+        return [f"  (not text: {formats.size(len(old))} before, {formats.size(len(new))} now)"]
     looks = {"+": "good", "-": "bad", "@": "faint"}
     return [printer.paint(clean(line), looks.get(line[0], "")) for line in lines]

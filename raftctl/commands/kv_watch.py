@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftctl import discovery, encoding, failure, units
+from raftctl import discovery, encoding, failure, formats
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -121,8 +121,8 @@ def _line(change: Change, event: Event, *, base64: bool) -> str:
     parts = [str(event.revision)]
     if event.time_ms is not None and event.uid is not None:
         parts += [
-            units.moment(event.time_ms),
-            clean(units.who(event.uid, event.node or "?", event.client)),
+            formats.moment(event.time_ms),
+            clean(formats.who(event.uid, event.node or "?", event.client)),
         ]
     parts += [_change(change, event), show(_bytes(event))]
     if event.value is not None:

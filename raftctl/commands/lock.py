@@ -12,7 +12,7 @@ from raftctl import child, discovery, failure, margins, ttl
 from raftctl.completion import complete_files, complete_locks
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
-from raftctl.options import Runner, pass_session
+from raftctl.options import WrapperCommand, pass_session
 from raftctl.session import Session
 from raftctl.text import clean
 from raftd.client.blocking import BlockingNetwork, run
@@ -31,7 +31,7 @@ Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
 
 
 @click.command(
-    cls=Runner,
+    cls=WrapperCommand,
     notes=_NOTES,
     examples="""
     raftctl lock backup -- /usr/local/bin/backup --all

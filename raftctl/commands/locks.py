@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding, table, units
+from raftctl import encoding, formats, table
 from raftctl.completion import complete_locks
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
@@ -76,7 +76,7 @@ def check(session: Session, name: str, token: int) -> None:
     """
     holders = _holders(session, name)
     holder = next((each for each in holders if each["token"] == token), holders[0])
-    who = units.who(holder["uid"], holder["node"], holder.get("client"))
+    who = formats.who(holder["uid"], holder["node"], holder.get("client"))
     if holder["token"] != token:
         sentence = f'{who} holds the lock "{name}" with token {holder["token"]}'
         raise Failure(sentence, ExitCode.COMPARE_FAILED)
@@ -116,7 +116,7 @@ def break_(session: Session, name: str, reason: str, token: int | None) -> None:
         if session.json:
             session.printer.json(_as_json({**holder, "closed": reason}))
         else:
-            who = units.who(holder["uid"], holder["node"], holder.get("client"))
+            who = formats.who(holder["uid"], holder["node"], holder.get("client"))
             session.printer.lines([f"{who} must release the lock within 16 s"])
 
 
@@ -143,9 +143,9 @@ def _row(claim: Claim) -> list[str]:
         readable(encoding.from_wire(claim["lock"])),
         "-" if claim["before"] else str(claim["token"]),
         state,
-        units.who(claim["uid"], claim["node"], claim.get("client")),
+        formats.who(claim["uid"], claim["node"], claim.get("client")),
         readable(encoding.from_wire(claim["process"])) or "-",
-        units.moment(claim["since_ms"]),
+        formats.moment(claim["since_ms"]),
     ]
 
 

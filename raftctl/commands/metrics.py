@@ -14,7 +14,7 @@ from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftd.client.protocol import NODE
 
-_ASKING_AROUND_MS = 1000
+_PEER_TIMEOUT_MS = 1000
 _EXAMPLES = """
 raftctl metrics | grep ^raftd_finding
 raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
@@ -23,7 +23,7 @@ raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
 
 def fetch(session: Session) -> dict[str, Any]:
     """Return the node's response to GetMetrics, which contains `metrics` and `status`."""
-    timeout_ms = min(session.timeout_ms, _ASKING_AROUND_MS)
+    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
     return session.call(f"{NODE}.GetMetrics", {"timeout_ms": timeout_ms})
 
 

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import click
 
-from raftctl import discovery, ttl, units
+from raftctl import discovery, formats, ttl
 from raftctl.completion import complete_files, complete_jobs, complete_services
 from raftctl.elect.unit import full_name
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs.claims import Job
-from raftctl.options import Runner, pass_session
+from raftctl.options import WrapperCommand, pass_session
 from raftctl.session import Session
 from raftctl.text import clean
 from raftd.workloads.jobs import SUCCESS, Run
@@ -36,7 +36,7 @@ the period, or if it is retried while its host is partitioned but still running.
 To prevent overlapping runs, make the job acquire a lock."""
 
 
-class _Once(Runner):
+class _Once(WrapperCommand):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         with _or_cannot_tell():
             return super().parse_args(ctx, args)
@@ -141,7 +141,7 @@ def _skip(name: str, last: Run, *, has_command: bool) -> int:
 
 
 def _not_due(name: str, last: Run) -> str:
-    sentence = f"{name} is not due: {last.node} ran it at {units.moment(last.started_ms)}"
+    sentence = f"{name} is not due: {last.node} ran it at {formats.moment(last.started_ms)}"
     if not last.has_failed:
         return sentence
     how = f"was lost ({last.lost})" if last.lost else f"failed ({last.result})"

@@ -17,8 +17,8 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, ReaderGone
 from raftctl.options import Command
 from raftctl.reboot import turns, window
-from raftctl.reboot.steps import Later, Steps
-from raftctl.reboot.this_host import TIMER, Host
+from raftctl.reboot.steps import Postponed, Steps
+from raftctl.reboot.this_host import TIMER, RebootHost
 from raftctl.reboot.window import Window
 from raftctl.session import Session
 from raftctl.text import clean
@@ -84,7 +84,7 @@ def reboot(
         return
     if hours is not None and not when_needed:
         raise click.UsageError("--window requires --when-needed.")
-    host = Host()
+    host = RebootHost()
     _check(host, when_needed=when_needed)
     say = partial(say_event, session)
     steps = Steps(session, host, partial(ctx.invoke, drain), partial(ctx.invoke, undrain), say)
@@ -98,16 +98,16 @@ def reboot(
         say("waits", reason)
 
 
-def _check(host: Host, *, when_needed: bool) -> None:
+def _check(host: RebootHost, *, when_needed: bool) -> None:
     if os.geteuid() != 0:
         sentence = "not permitted: only root can reboot this host; use sudo"
         raise Failure(sentence, ExitCode.NOT_PERMITTED)
-    if not when_needed and not host.comes_back():
+    if not when_needed and not host.is_timer_enabled():
         sentence = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
         raise Failure(f"{sentence}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
 
 
-def _why_not(host: Host, hours: Window | None) -> str | None:
+def _why_not(host: RebootHost, hours: Window | None) -> str | None:
     if not host.needs_reboot():
         return "this host does not need a reboot"
     if hours is not None and not hours.contains(host.time()):
@@ -125,7 +125,7 @@ def say_event(session: Session, event: str, sentence: str) -> None:
 
 
 def wait_for_turn(
-    host: Host,
+    host: RebootHost,
     step: Callable[[], None],
     say: Callable[[str, str], None],
     seconds: int | None,
@@ -137,7 +137,7 @@ def wait_for_turn(
     while True:
         try:
             step()
-        except Later as reason:
+        except Postponed as reason:
             if end is not None and host.monotonic() >= end:
                 return str(reason)
             if str(reason) != said:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from raftctl import units
+from raftctl import formats
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
 from raftd.client.protocol import SNAPSHOTS
@@ -23,7 +23,7 @@ def reseed(session: Session) -> None:
     if session.json:
         session.printer.json({"snapshot": answer})
         return
-    size = units.size(answer["size"])
+    size = formats.size(answer["size"])
     session.printer.lines(
         [f"this node has the leader's state up to entry {answer['last_included_index']}, {size}"]
     )

@@ -14,7 +14,7 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.reboot.restart import restart_node
-from raftctl.reboot.this_host import Host
+from raftctl.reboot.this_host import RebootHost
 from raftctl.session import Session
 from raftd.client import discovery as sockets
 
@@ -42,7 +42,7 @@ def restart(session: Session, wait: int | None) -> None:
     if os.geteuid() != 0:
         sentence = "not permitted: only root can restart a node; use sudo"
         raise Failure(sentence, ExitCode.NOT_PERMITTED)
-    unit, host, say = _unit(session), Host(), partial(say_event, session)
+    unit, host, say = _unit(session), RebootHost(), partial(say_event, session)
 
     def step() -> None:
         say("restarted", f"{restart_node(session, host, unit)} has restarted and is healthy")

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from raftctl import download, table, units
+from raftctl import download, formats, table
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
 from raftctl.session import Session
@@ -19,7 +19,7 @@ from raftctl.text import clean
 from raftd.client.errors import CallError
 from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
 from raftd.storage import backup
-from raftd.storage.backup import NoBackup
+from raftd.storage.backup import InvalidBackup
 
 _COLUMNS = (
     Column("NODE"),
@@ -54,7 +54,7 @@ def take(session: Session) -> None:
     if session.json:
         session.printer.json({"snapshot": answer})
         return
-    size = units.size(answer["size"])
+    size = formats.size(answer["size"])
     session.printer.lines([f"snapshot up to entry {answer['last_included_index']}, {size}"])
 
 
@@ -97,7 +97,7 @@ def list_snapshots(session: Session) -> None:
             Cell(each["node"]),
             Cell(f"up to {each['last_included_index']}"),
             Cell(str(each["last_included_term"])),
-            Cell(units.size(each["size"])),
+            Cell(formats.size(each["size"])),
             Cell(each["sha256"][:16]),
         ]
         for each in found
@@ -137,7 +137,7 @@ def save(session: Session, file: Path, newest: bool) -> None:
         staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
         session.printer.json({"file": str(file), **about._asdict(), **staleness})
         return
-    size = units.size(about.size)
+    size = formats.size(about.size)
     session.printer.lines(
         [f"saved the state up to entry {about.last_included_index} to {file}, {size}"]
     )
@@ -156,7 +156,7 @@ def inspect(session: Session, file: Path) -> None:
         bar = download.Bar(file.stat().st_size)
         about = backup.verify(file, bar.show)
         bar.show(file.stat().st_size)
-    except NoBackup as error:
+    except InvalidBackup as error:
         raise Failure(str(error)) from None
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None

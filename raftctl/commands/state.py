@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl import download, encoding, units
+from raftctl import download, encoding, formats
 from raftctl.failure import Failure
 from raftctl.listing import show
 from raftctl.options import Command, pass_session
@@ -60,7 +60,7 @@ def state(
             raise Failure(f"{file} already exists; choose another name")
         about = download.fetch(session, file, at)
         session.printer.lines(
-            [f"saved the state up to entry {at} to {file}, {units.size(about.size)}"]
+            [f"saved the state up to entry {at} to {file}, {formats.size(about.size)}"]
         )
         return
     start = encoding.argument(prefix, "PREFIX", base64=base64)

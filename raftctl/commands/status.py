@@ -19,7 +19,7 @@ from raftd.client.protocol import NODE
 if TYPE_CHECKING:
     from raftctl.answers import Status
 
-_ASKING_AROUND_MS = 1000
+_PEER_TIMEOUT_MS = 1000
 """How long the node waits for the other members. A member that takes longer counts as down."""
 _EXAMPLES = """
 raftctl status
@@ -30,7 +30,7 @@ raftctl status -o json | jq -r '.must_not_stop[]'
 
 def fetch(session: Session) -> dict[str, Any]:
     """Return the cluster status exactly as the node reports it."""
-    timeout_ms = min(session.timeout_ms, _ASKING_AROUND_MS)
+    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": timeout_ms})["status"]
     assert isinstance(status, dict)
     return status

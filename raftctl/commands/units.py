@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from raftctl import encoding, table, text
-from raftctl import units as words
+from raftctl import formats as words
 from raftctl.commands import units_prefer
 from raftctl.commands.units_forget import forget
 from raftctl.commands.units_hold import hold, resume
@@ -30,7 +30,7 @@ from raftd.workloads.status import Status
 
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _NO_AGENT = "no agent"
-_ASKING_AROUND_MS = 500
+_PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays the table this long."""
 _EXAMPLES = """
 raftctl units
@@ -81,7 +81,7 @@ units.add_command(forget)
 
 def _failed_agents(session: Session) -> dict[str, str]:
     """Return a sentence for each unit with a failed agent. Such an agent is in no queue."""
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _ASKING_AROUND_MS})["status"]
+    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})["status"]
     found = [each for each in status.get("findings", ()) if each["code"] == "agent-failed"]
     return {each["subject"]: each["cause"] for each in found}
 

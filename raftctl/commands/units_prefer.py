@@ -16,9 +16,9 @@ from raftctl.elect import survey
 from raftctl.elect.survey import Survey, do
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
+from raftctl.formats import duration
 from raftctl.options import Command, pass_session
 from raftctl.session import Session
-from raftctl.units import duration
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.workloads import preferences

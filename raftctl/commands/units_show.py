@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
+from raftctl import formats as words
 from raftctl import table, text
-from raftctl import units as words
 from raftctl.commands import units_prefer
 from raftctl.completion import complete_units
 from raftctl.elect import settings, survey

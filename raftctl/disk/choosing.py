@@ -18,8 +18,8 @@ from raftctl.disk.store import Store, survey
 from raftctl.elect.files import Files
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, refuse
+from raftctl.formats import moment
 from raftctl.plain_files import remove as remove_file
-from raftctl.units import moment
 from raftd.client.protocol import KV
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disks import Disk, Record

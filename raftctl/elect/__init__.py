@@ -6,8 +6,8 @@ holder of the lock runs the set, and the others are standbys. The process starts
 
 * `Election` is the main loop. It drives the state machine, and implements the states that do not
   start or run the set: joining the queue, standing by, maintenance mode and stopping.
-* `Service` implements the holder's states, from CLAIMING to RESTARTING, and decides when to give
-  the set up. It is not a systemd service. `Election` creates a new one each time the host queues.
+* `HolderStates` implements the holder's states, from CLAIMING to RESTARTING, and decides when to
+  give the set up. `Election` creates a new one each time the host queues.
 * `Agent` owns the long-lived components and the operations that both of those classes need, such
   as stopping the set. It stores the current state, but never chooses the next one.
 * `Runner` finds, starts and watches the units through systemd. It knows nothing about the cluster.

@@ -19,11 +19,11 @@ from raftctl.elect.unit import (
     ip_of,
     service_for,
 )
-from raftctl.elect.unit_set import Graph, Member, discover, lock_names, side_triggers
+from raftctl.elect.unit_set import Graph, SetUnit, discover, lock_names, side_triggers
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 
-Sets = Mapping[str, Sequence[Member]]
+Sets = Mapping[str, Sequence[SetUnit]]
 """The members of each set, by the name of its elected unit."""
 _PACKAGED = ("/lib/", "/usr/lib/")
 _UNGUARDED = "and would start at boot without the lock if the agent were disabled"
@@ -32,13 +32,13 @@ _UNGUARDED = "and would start at boot without the lock if the agent were disable
 class Verdict(NamedTuple):
     """The result of `judge`."""
 
-    members: list[Member]
+    members: list[SetUnit]
     """The units that must not run without the lock, even after a refusal. None of them belongs to
     another set."""
     refusal: Failure | None = None
-    can_go_on: bool = False
+    can_continue: bool = False
     """The start guard keeps the set safe despite the refusal, so a holder need not stop the set."""
-    strays: Sequence[Member] = ()
+    strays: Sequence[SetUnit] = ()
     """The units that also belong to another set, which is not running here. An agent that refuses
     its set must stop these too."""
     at_boot: str = ""
@@ -55,7 +55,7 @@ class Verdict(NamedTuple):
         """The warning of an agent that keeps running. `Obstacles` reports an unloadable unit."""
         if self.refusal is None:
             return self.at_boot
-        is_unloadable = self.can_go_on and not self.at_boot
+        is_unloadable = self.can_continue and not self.at_boot
         return "" if is_unloadable else f"the agent's next start will be refused: {self.refusal}"
 
 
@@ -92,12 +92,12 @@ def judge(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Ver
     try:
         check_loaded(name, graph[name].load)
     except Failure as failure:
-        return Verdict(members, failure, can_go_on=True)
+        return Verdict(members, failure, can_continue=True)
     if (sentence := _left_behind(graph, [each.name for each in members])) is not None:
         return Verdict(members, _refused(sentence))
     if (enabled := _enabled(graph, members)) is not None:
         warning, sentence = enabled
-        return Verdict(members, _refused(sentence), can_go_on=True, at_boot=warning)
+        return Verdict(members, _refused(sentence), can_continue=True, at_boot=warning)
     return Verdict(members)
 
 
@@ -180,7 +180,7 @@ def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
     )
 
 
-def _enabled(graph: Graph, members: Sequence[Member]) -> tuple[str, str] | None:
+def _enabled(graph: Graph, members: Sequence[SetUnit]) -> tuple[str, str] | None:
     """Return a warning and a refusal if a unit would start on a host that boots without the
     agent."""
     root, names = members[0].name, [each.name for each in members]
@@ -203,7 +203,7 @@ def _enabled(graph: Graph, members: Sequence[Member]) -> tuple[str, str] | None:
     )
 
 
-def _starts_alone(graph: Graph, member: Member, members: Collection[str]) -> bool:
+def _starts_alone(graph: Graph, member: SetUnit, members: Collection[str]) -> bool:
     name = member.name
     is_kind = member.role == "trigger" or name.startswith(ADDRESS)
     return is_kind and graph[name].is_enabled and graph.starts_at_boot(name, members)

@@ -13,7 +13,7 @@ from raftctl.elect.holds import Holding
 from raftctl.elect.host import Host
 from raftctl.elect.news import News
 from raftctl.elect.obstacles import Obstacles
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftctl.elect.reporting import Reporting
 from raftctl.elect.runner import Runner
 from raftctl.elect.settings import Settings
@@ -120,7 +120,7 @@ class Agent:
         if self.standby_check is not None:
             self.standby_check.poll()
 
-    def follow_hold(self, place: Place) -> None:
+    def follow_hold(self, place: QueuePlace) -> None:
         try:
             self.holding.follow(place, self.runner.further_locks)
         except CallFailed:

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftctl.elect.agent import LOOK_S, Agent
-from raftctl.elect.queue import Place
+from raftctl.elect.queue import QueuePlace
 from raftctl.elect.recovering import Recovering
 from raftctl.elect.returning import Returning
-from raftctl.elect.service import Service
+from raftctl.elect.service import HolderStates
 from raftctl.elect.settings import path_of
 from raftctl.elect.states import URGENT, Event, Interrupt, State, after
 from raftctl.elect.tenure import STEP_S
@@ -40,7 +40,7 @@ class Election:
         self._name = agent.name
         self._host = agent.host
         self._tenure = agent.tenure
-        self._service = Service(agent)
+        self._service = HolderStates(agent)
         """Replaced each time the host passes through JOINING, which includes the end of a hold."""
         self._interrupt = Interrupt(Event.TERMINATED)
         """The most recent interrupt. In STOPPING, it is the reason for the stop."""
@@ -93,7 +93,7 @@ class Election:
             agent.state = after(agent.state, event)
 
     @property
-    def _place(self) -> Place:
+    def _place(self) -> QueuePlace:
         assert self._tenure.place is not None
         return self._tenure.place
 
@@ -118,7 +118,7 @@ class Election:
             refusal = agent.obstacles.refusal
         if is_running and not was_holder:
             tenure.doubt(PATIENCE_S if refusal is None else REFUSED_S)
-        is_guarded = verdict.can_go_on or verdict.refusal is None
+        is_guarded = verdict.can_continue or verdict.refusal is None
         is_spared = bool(tenure.hold) or (was_holder and is_guarded)
         if refusal is not None and not is_spared:
             raise refusal
@@ -157,7 +157,7 @@ class Election:
                 self._host.tell(f"stopping {self._name}: cannot confirm the lock")
                 return Event.INTRUDED
             if self._ask_for_place():
-                self._service = Service(agent)
+                self._service = HolderStates(agent)
                 return Event.HOLD_SAVED if tenure.hold else Event.JOINED
             agent.follow_reload()
             agent.wait()

@@ -12,7 +12,7 @@
 /run/raftd-elect/NAME.agent     Exists while an agent manages the set.
 /run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
 /run/raftd-elect/*.news         Results of queries that all agents share: see news.py.
-/etc/raftd/elected/NAME.set     A line for each unit: the fields of `Member`. From this, the
+/etc/raftd/elected/NAME.set     A line for each unit: the fields of `SetUnit`. From this, the
                                 generator in packaging/ creates the guards, also at boot.
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
@@ -35,7 +35,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from raftctl.elect.unit import AGENT, DISK, TRIGGERS, address_of, elected_by
-from raftctl.elect.unit_set import ALIAS, NEEDS_A_PATH, Member
+from raftctl.elect.unit_set import ALIAS, NEEDS_A_PATH, SetUnit
 from raftctl.fence.files import FenceFiles
 from raftctl.margins import Margins
 from raftctl.plain_files import DRBD_MAJOR, mounts, names_in, numbers_in, overwrite, remove, text_of
@@ -170,22 +170,22 @@ class Files(FenceFiles):
 
     # ---- sets
 
-    def members(self, name: str | None = None) -> list[Member]:
+    def members(self, name: str | None = None) -> list[SetUnit]:
         """Return the saved members of a set, or only its elected unit if it was never saved."""
         name = name or self._name
         if not os.path.exists(path := f"{self._saved}/{name}.set"):
-            return [Member(name, "elected")]
+            return [SetUnit(name, "elected")]
         rows = [line.split(" ") for line in text_of(path).splitlines()]
-        return [Member(row[0], row[1], row[2] == "1", row[3]) for row in rows if len(row) == 4]
+        return [SetUnit(row[0], row[1], row[2] == "1", row[3]) for row in rows if len(row) == 4]
 
-    def other_sets(self) -> dict[str, list[Member]]:
+    def other_sets(self) -> dict[str, list[SetUnit]]:
         return {name: self.members(name) for name in sorted(self.elected() - {self._name})}
 
     def sets_with(self, unit: str) -> list[str]:
         """Return the elected units of this host whose sets contain `unit`."""
         return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
 
-    def save(self, members: Sequence[Member], others: dict[str, list[Member]]) -> bool:
+    def save(self, members: Sequence[SetUnit], others: dict[str, list[SetUnit]]) -> bool:
         """Save the set. Return False without saving if the other sets no longer equal `others`."""
         former, self._addresses = self._addresses, _addresses_in(members)
         self._unlink(former - self._addresses)
@@ -345,7 +345,7 @@ class Files(FenceFiles):
         os.replace(new, path)
 
 
-def _addresses_in(members: Sequence[Member]) -> set[str]:
+def _addresses_in(members: Sequence[SetUnit]) -> set[str]:
     return {address_of(each.name) for each in members} - {""}
 
 

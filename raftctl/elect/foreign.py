@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from raftctl.elect.clients import Client, clients_in
 from raftctl.elect.host import Command, Host
 from raftctl.elect.unit import Unit
-from raftctl.elect.unit_set import Member, foreign_slices
+from raftctl.elect.unit_set import SetUnit, foreign_slices
 from raftctl.text import clean
 
 FIRST_LOOK_S = 10.0
@@ -50,7 +50,7 @@ class Foreign:
         self._look_at = self._interval_s = 0.0
         self._inspection: Command | None = None
 
-    def read(self, members: Sequence[Member], commands: Mapping[str, Sequence[str]]) -> None:
+    def read(self, members: Sequence[SetUnit], commands: Mapping[str, Sequence[str]]) -> None:
         """Find the clients. `commands` has the start commands and scripts of each service."""
         found = {
             each.name: [c for text in commands.get(each.name, ()) for c in clients_in(text)]

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftctl.elect.tenure import Tenure
 from raftd.client.values import Compare, Delete, Item, Put
 from raftd.workloads import services
@@ -44,7 +44,7 @@ class Holding:
         self.lease = 0
         """The lease of this host's hold in any step, or 0. `Tenure.hold` has only a saved hold."""
 
-    def follow(self, place: Place, further: Sequence[str]) -> None:
+    def follow(self, place: QueuePlace, further: Sequence[str]) -> None:
         """Take the next step. `further` are the set's other locks. Raises CallFailed, OSError."""
         queue, tenure = self._queue, self._tenure
         item = queue.get(self._key)
@@ -72,7 +72,7 @@ class Holding:
         elif is_own:
             self._keep(place, further, item, hold)
 
-    def _concerns(self, place: Place, item: Item) -> bool:
+    def _concerns(self, place: QueuePlace, item: Item) -> bool:
         node = services.decode(Hold(), item.value).node
         return self._tenure.has_lock or node == self._queue.own(place).node
 
@@ -92,9 +92,9 @@ class Holding:
                 queue.revoke(lease)
         return True
 
-    def _keep(self, place: Place, further: Sequence[str], item: Item, hold: Hold) -> None:
+    def _keep(self, place: QueuePlace, further: Sequence[str], item: Item, hold: Hold) -> None:
         self._queue.claim(hold.lease, further)
-        if not self._close_ranks(place.lease, hold.lease, further) and not self._tenure.hold:
+        if not self._move_up_behind(place.lease, hold.lease, further) and not self._tenure.hold:
             self._queue.revoke(hold.lease)  # another host acquired a lock before the hold
             return
         self._tenure.save_hold(hold.lease)
@@ -103,10 +103,10 @@ class Holding:
             self._step(item, hold._replace(step=SAVED))
         self._confirmed = (item, further)
 
-    def _resume(self, place: Place, further: Sequence[str]) -> None:
+    def _resume(self, place: QueuePlace, further: Sequence[str]) -> None:
         queue, tenure = self._queue, self._tenure
         queue.claim(place.lease, further)
-        if self._close_ranks(self.lease, place.lease, further):
+        if self._move_up_behind(self.lease, place.lease, further):
             place.check()
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
@@ -118,7 +118,7 @@ class Holding:
             tenure.save_hold(None)
         queue.revoke(self.lease)
 
-    def _close_ranks(self, holder: int, heir: int, further: Sequence[str]) -> bool:
+    def _move_up_behind(self, holder: int, heir: int, further: Sequence[str]) -> bool:
         """Move the lease `heir` up to directly behind `holder` in the queue of each lock.
 
         Return True if `heir` now has each lock, or is next in line for it."""

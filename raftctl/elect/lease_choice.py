@@ -10,7 +10,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from raftctl.elect.host import Host
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftctl.elect.settings import Settings
 from raftctl.margins import Margins
 from raftd.errors import CallFailed
@@ -34,7 +34,7 @@ class LeaseChoice:
         self.wanted = self._settings.margins_for(units)
         self._fallback = self.wanted._replace(ttl_s=self._settings.margins.ttl_s)
 
-    def join(self, state: str, *, falls_back: bool) -> tuple[Place, Margins]:
+    def join(self, state: str, *, falls_back: bool) -> tuple[QueuePlace, Margins]:
         """Queue with a new lease, and return its place and its times. Raises CallFailed."""
         if self.wanted != self._fallback and not falls_back:
             if (place := self._queue.join_direct(state, self.wanted)) is not None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 
 from raftctl.elect.files import Files
 from raftctl.elect.host import Host
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftctl.elect.systemctl import Systemctl, Wait
 from raftd.errors import CallFailed
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
@@ -31,7 +31,7 @@ class News:
         self._states: list[str] = []
         """Each unit's line in systemd's list of units, as of the last `have_changed`."""
 
-    def has_requests(self, place: Place) -> bool:
+    def has_requests(self, place: QueuePlace) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
         queue = self._queue
 

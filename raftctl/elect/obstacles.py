@@ -29,7 +29,7 @@ LOOK_S = 2.0
 MEMBERS_S = 60.0
 """How often the members' addresses are read, if the set has a floating one."""
 RESOLVE_S = 2.0
-NO_KEEPER = "it has fence = true, and no raftd-fence@ service works on this host"
+NO_WATCHDOG_DAEMON = "it has fence = true, and no raftd-fence@ service works on this host"
 
 _COMMAND = re.compile(
     r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv\[\]=((?s:.*?)) ; ignore_errors=(yes|no) ;",
@@ -92,7 +92,11 @@ class Obstacles:
             self._read_members(wait)
         members = self._members or {}
         taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
-        vetoes = [*taken, NO_KEEPER] if fences and not self._files.has_keeper() else taken
+        vetoes = (
+            [*taken, NO_WATCHDOG_DAEMON]
+            if fences and not self._files.has_watchdog_daemon()
+            else taken
+        )
         vetoes = [*vetoes, *(text for state, text in self._copies() if state != "current")]
         self.veto = next(iter(vetoes), "")
         advice = "a floating address must be one that no host has"

@@ -1,4 +1,4 @@
-"""`Queue` makes the agent's calls to its node, and `Place` is its place in the queue for the lock.
+"""`Queue` makes the agent's calls to its node. `QueuePlace` is its place in the lock's queue.
 
 Keys are read from the local node's state by default. That state is recent enough: when this host
 acquires the lock, its node has already applied everything that was written before.
@@ -43,7 +43,7 @@ class _Hurried(Call[T]):
         return super().within(min(seconds or TIMEOUT_S, 0.05))
 
 
-class Place:
+class QueuePlace:
     """This host's entry in the queue for the lock. Its lease outlives this process."""
 
     def __init__(self, lock: Lock, state: str) -> None:
@@ -122,12 +122,12 @@ class Queue:
 
     # ---- single calls
 
-    def join(self, state: str, lease: int | None, margins: Margins) -> Place:
+    def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
         """Join the queue with a new lease, or resume `lease` if this host already has one."""
         is_usual = margins._replace(only_addresses=False) == Margins()
         return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
 
-    def join_direct(self, state: str, margins: Margins) -> Place | None:
+    def join_direct(self, state: str, margins: Margins) -> QueuePlace | None:
         """Like `join` with a new lease, but return None if sessions are not direct yet."""
         try:
             place = self._join(state, None, margins.ttl_s, margins.ttl_s * _DIRECT_RESERVE)
@@ -144,12 +144,14 @@ class Queue:
             return True
         return False
 
-    def _join(self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float) -> Place:
+    def _join(
+        self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
+    ) -> QueuePlace:
         wish = Wish(f"{UNITS}{self.unit}", state, keep=True)
         lock = run(Lock.open(self._pool, reserve_s, self.patience(), wish, lease, ttl_s))
-        return Place(lock, state if lease is None else "")
+        return QueuePlace(lock, state if lease is None else "")
 
-    def extend(self, place: Place) -> None:
+    def extend(self, place: QueuePlace) -> None:
         """Renew a direct lease with the grace period, so that it outlasts a short absence."""
         place.rely_on(self._do(calls.keep_alive(place.lease, grace=True)).until)
 
@@ -193,13 +195,13 @@ class Queue:
 
     # ---- the lock of the elected unit
 
-    def own(self, place: Place) -> Candidate:
+    def own(self, place: QueuePlace) -> Candidate:
         for each in self.candidates():
             if each.lease == place.lease:
                 return each
         raise NoQuorum("this host is not in the queue yet")
 
-    def say(self, place: Place, state: str) -> None:
+    def say(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
         if self.own(place).state != state:
             key = place_of(self.unit, place.lease)
@@ -224,7 +226,7 @@ class Queue:
         return preferences.order(self.preference(), preferences.last_holder(holder, service))
 
     def better(
-        self, place: Place, wish: Item | None, order: Sequence[str] = ()
+        self, place: QueuePlace, wish: Item | None, order: Sequence[str] = ()
     ) -> tuple[str, str] | None:
         """Return the node that should take the unit over from this holder, and the reason.
         Return None if the unit should stay here."""
@@ -270,11 +272,11 @@ class Queue:
 
     # ---- why the unit has moved
 
-    def record_holder(self, place: Place) -> None:
+    def record_holder(self, place: QueuePlace) -> None:
         holds = Compare(place_of(self.unit, place.lease), ">", created=0)
         self.write(Put(f"{HOLDERS}{self.unit}", self.own(place).node), only_if=[holds])
 
-    def record_start(self, place: Place) -> None:
+    def record_start(self, place: QueuePlace) -> None:
         node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
         last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
         if last.node and last.node != node:
@@ -282,7 +284,7 @@ class Queue:
         elif not last.node:
             self._record(last._replace(node=node))
 
-    def record_stop(self, place: Place, reason: str) -> None:
+    def record_stop(self, place: QueuePlace, reason: str) -> None:
         self._record(Move("", self.own(place).node, reason))
 
     def drop_record(self) -> None:

@@ -1,7 +1,7 @@
 """`Recovering`: how a standby on which the set has failed becomes eligible again.
 
 It offers itself while the holder is unhealthy. It forgets its failures when an administrator runs
-`raftctl units reset-failed`, which overwrites the host's entry in the queue. Both change only what
+`raftctl units reset-failed`, which overwrites the host's entry in the queue. Both change only
 the host's own status, so agents of all releases still agree on which host should run the set.
 """
 
@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from raftctl.elect.agent import LOOK_S, Agent
 from raftctl.elect.fitness import Fitness
-from raftctl.elect.queue import Place
+from raftctl.elect.queue import QueuePlace
 from raftd.errors import CallFailed
 from raftd.workloads import agents, keys
 from raftd.workloads.services import Candidate
@@ -25,7 +25,7 @@ class Recovering:
         self._agent = agent
         self._look_at = 0.0
 
-    def look(self, place: Place) -> None:
+    def look(self, place: QueuePlace) -> None:
         agent, now = self._agent, self._agent.host.now()
         if not agent.fitness.has_failed(now) or now < self._look_at:
             return
@@ -55,6 +55,6 @@ class Recovering:
         return item is not None and bool(agents.decode(item.value).failure)
 
 
-def _was_reset(place: Place, queue: list[Candidate]) -> bool:
+def _was_reset(place: QueuePlace, queue: list[Candidate]) -> bool:
     is_failure = place.state != "" and place.status in {Status.BROKEN, Status.FAILED}
     return is_failure and any(c.lease == place.lease and c.status is Status.WAITS for c in queue)

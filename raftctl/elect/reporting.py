@@ -6,7 +6,7 @@ from shlex import join, quote
 
 from raftctl.elect.files import Files
 from raftctl.elect.host import Host
-from raftctl.elect.obstacles import NO_KEEPER, Obstacles
+from raftctl.elect.obstacles import NO_WATCHDOG_DAEMON, Obstacles
 from raftctl.elect.queue import Queue
 from raftctl.elect.runner import Runner
 from raftctl.elect.settings import Settings, path_of
@@ -108,7 +108,7 @@ class Reporting:
             return agents.FENCE_ON
         if not self._settings.margins.fences:
             return ""
-        if NO_KEEPER in obstacles.found:
+        if NO_WATCHDOG_DAEMON in obstacles.found:
             return agents.FENCE_MISSING
         is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
         return agents.UNFENCED if is_serving else agents.FENCE_ON

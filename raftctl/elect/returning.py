@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftctl.elect.host import Host
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftd.client.values import Compare, Put
 from raftd.errors import CallFailed
 from raftd.workloads import keys, preferences
@@ -23,7 +23,7 @@ class Returning:
         self._fit_since = self._look_at = host.now()
         """`_fit_since` restarts whenever the host is not eligible or is drained."""
 
-    def look(self, place: Place, *, is_broken: bool) -> None:
+    def look(self, place: QueuePlace, *, is_broken: bool) -> None:
         """Request the set if failback is due. A broken host never does, even while it offers itself
         to an unhealthy holder."""
         now = self._host.now()
@@ -34,7 +34,7 @@ class Returning:
             with suppress(CallFailed):
                 self._ask_if_due(place, now)
 
-    def _ask_if_due(self, place: Place, now: float) -> None:
+    def _ask_if_due(self, place: QueuePlace, now: float) -> None:
         queue = self._queue
         if not (preference := queue.preference()).returns:
             return

@@ -13,7 +13,7 @@ from raftctl.elect.systemctl import CHANGING_S, Systemctl, Wait
 from raftctl.elect.unit import ADDRESS, Unit
 from raftctl.elect.unit_set import (
     Graph,
-    Member,
+    SetUnit,
     comparable,
     foreign_slices,
     further_locks,
@@ -67,7 +67,7 @@ class Runner:
         self._helpers: set[str] = set()
         """The parts that exited cleanly right after the start: see HELPER_S."""
         self._started_at = 0.0
-        self._former: list[Member] = []
+        self._former: list[SetUnit] = []
         """The addresses that no longer belong to the set, but remain members until they stop."""
         self._daemons: dict[str, str] = {}
         """The invocation IDs of units that have a daemon, but would stay active without it. That is
@@ -123,14 +123,14 @@ class Runner:
             self.systemctl.do(wait, "daemon-reload")
         return verdict
 
-    def _still_running(self, members: list[Member], graph: Graph, others: Sets) -> list[Member]:
+    def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
         """Return the addresses that were removed from the unit's file but are still running."""
         known = {each.name for some in (members, *others.values()) for each in some}
         former = [m for m in self.members if m.role == "address" and m.name not in known]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
 
     def _save(
-        self, members: list[Member], others: dict[str, list[Member]], users: dict[str, str]
+        self, members: list[SetUnit], others: dict[str, list[SetUnit]], users: dict[str, str]
     ) -> bool:
         try:
             self._files.register()
@@ -196,7 +196,7 @@ class Runner:
             self.systemctl.do(wait, "start", "--", *names)
         self._started_at = self._host.now()
 
-    def _pulls(self, member: Member) -> tuple[str, ...]:
+    def _pulls(self, member: SetUnit) -> tuple[str, ...]:
         return self.units[member.name].pulls
 
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
@@ -256,7 +256,7 @@ class Runner:
         """Describe the unit outside the set that has prevented the start, if there is one."""
         return failed_dependency(self.known_graph(wait), [m.name for m in self.members if m.starts])
 
-    def _has_failed(self, member: Member, *, was_up: bool) -> bool:
+    def _has_failed(self, member: SetUnit, *, was_up: bool) -> bool:
         unit = self.units[member.name]
         # A unit that has joined a running set starts with it only the next time.
         was_started = member.starts and not was_up
@@ -265,13 +265,13 @@ class Runner:
         was_started |= member.name in self._was_active
         return unit.has_ended and was_started and self._must_run(member)
 
-    def _must_run(self, member: Member) -> bool:
+    def _must_run(self, member: SetUnit) -> bool:
         unit = self.units[member.name]
         may_end = unit.ends_by_itself or unit.was_skipped or bool(unit.triggered_by)
         may_end |= member.name in self._helpers
         return member.name == self._name or (member.starts and not may_end)
 
-    def is_left(self, member: Member) -> bool:
+    def is_left(self, member: SetUnit) -> bool:
         has_ended = self.units[member.name].has_ended
         return not has_ended or self.has_processes(member.name, member.group)
 

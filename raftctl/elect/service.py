@@ -1,4 +1,4 @@
-"""`Service`: the holder's states, from CLAIMING to RESTARTING (see states.py).
+"""`HolderStates`: the holder's states, from CLAIMING to RESTARTING (see states.py).
 
 The method of each state returns the event that ends the state, or raises Interrupt.
 """
@@ -10,12 +10,12 @@ from contextlib import suppress
 from raftctl.elect.agent import LOOK_S, Agent
 from raftctl.elect.crashes import Crashes
 from raftctl.elect.fitness import SHORT_S
-from raftctl.elect.queue import Place
+from raftctl.elect.queue import QueuePlace
 from raftctl.elect.states import FAILURES, Event, Interrupt, State
 from raftctl.elect.turns import MOVE
 from raftctl.elect.unit_set import is_ip_lock
 from raftd.errors import CallFailed
-from raftd.workloads.services import AGENT_STOPPED, KEEPER_STOPPED, Candidate
+from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, Candidate
 from raftd.workloads.status import Status
 
 RECORD_S = 5.0
@@ -24,7 +24,7 @@ STEADY_S = 5.0
 """A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
 
 
-class Service:
+class HolderStates:
     """One period in which this host has the lock. It begins with `claim` and ends with `record`."""
 
     def __init__(self, agent: Agent) -> None:
@@ -56,7 +56,7 @@ class Service:
         self._crashes = Crashes(agent.crash_limit, agent.host)
 
     @property
-    def _place(self) -> Place:
+    def _place(self) -> QueuePlace:
         assert self._agent.tenure.place is not None
         return self._agent.tenure.place
 
@@ -271,7 +271,7 @@ class Service:
         agent.say(standing)
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
-            self._follow_keeper()
+            self._follow_watchdog_daemon()
             agent.report(self._failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
@@ -310,10 +310,10 @@ class Service:
         elif able:
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
 
-    def _follow_keeper(self) -> None:
-        if self._agent.tenure.arm() and self._agent.files.keeper_is_stopping():
+    def _follow_watchdog_daemon(self) -> None:
+        if self._agent.tenure.arm() and self._agent.files.watchdog_daemon_is_stopping():
             status = f"stopping {self._name}: the watchdog daemon is stopping"
-            raise Interrupt(Event.YIELDED, status, KEEPER_STOPPED)
+            raise Interrupt(Event.YIELDED, status, WATCHDOG_DAEMON_STOPPED)
 
     def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
         agent, place = self._agent, self._place

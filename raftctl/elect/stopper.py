@@ -9,7 +9,7 @@ from raftctl.elect.runner import Runner
 from raftctl.elect.stop_order import deadlocked
 from raftctl.elect.systemctl import CHANGING_S, Wait
 from raftctl.elect.unit import ADDRESS
-from raftctl.elect.unit_set import Member, foreign_slices, inside
+from raftctl.elect.unit_set import SetUnit, foreign_slices, inside
 
 
 class Stopper:
@@ -30,7 +30,7 @@ class Stopper:
             self._stop(rest, wait)
         return runner.left()
 
-    def _may_change_the_set(self, member: Member) -> bool:
+    def _may_change_the_set(self, member: SetUnit) -> bool:
         """Return whether this member makes it necessary to rediscover the set during a stop.
 
         By now another unit may need a mount, or a socket may have a service for each connection.
@@ -42,7 +42,7 @@ class Stopper:
             return bool(users) and not runner.fences
         return member.name.endswith(".socket")
 
-    def _stop(self, members: Sequence[Member], wait: Wait) -> None:
+    def _stop(self, members: Sequence[SetUnit], wait: Wait) -> None:
         runner = self._runner
         if not members:
             return
@@ -71,7 +71,7 @@ class Stopper:
             words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
             runner.systemctl.do(wait, *words)
 
-    def _kill_leftovers(self, members: Sequence[Member]) -> None:
+    def _kill_leftovers(self, members: Sequence[SetUnit]) -> None:
         runner = self._runner
         for each in members:
             if runner.units[each.name].has_ended and runner.has_processes(each.name, each.group):

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.host import WATCHDOG_S, Host
 from raftctl.elect.lease_choice import LeaseChoice
-from raftctl.elect.queue import TIMEOUT_S, Place, Queue
+from raftctl.elect.queue import TIMEOUT_S, Queue, QueuePlace
 from raftctl.elect.settings import Settings
 from raftctl.elect.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
 from raftd.errors import EXPIRED, CallFailed, LeaseLost
@@ -50,7 +50,7 @@ class Tenure:
         self.lease, self.margins = memory.lease, memory.margins
         """The lease is 0 in NO_LEASE. A resumed lease keeps its margins, even if the settings have
         changed."""
-        self.place: Place | None = None
+        self.place: QueuePlace | None = None
         """The place in the queue. It is set exactly in QUEUED and LOCKED."""
         self.until = math.inf if memory.until is None else memory.until
         """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
@@ -95,7 +95,7 @@ class Tenure:
         if self.place is not None:
             self.place.set_reserve(self.margins.term_s)
 
-    def join(self, state: str) -> Place:
+    def join(self, state: str) -> QueuePlace:
         """Get a place in the queue, unless there is one. Raises CallFailed."""
         if self.position.claim is Claim.INHERITED:
             if self.may_be_running or self.choice.accepts(self.margins):
@@ -205,10 +205,14 @@ class Tenure:
         looks for it afterwards."""
         place, files = self.place, self._files
         is_possible = self.margins.fences and allows(self.position, Change.ARMED)
-        if is_possible and place is not None and files.has_keeper():
+        if is_possible and place is not None and files.has_watchdog_daemon():
             until = place.until
             if self._has_time(until):
-                if self._save_fence(until) and files.has_keeper() and self._has_time(until):
+                if (
+                    self._save_fence(until)
+                    and files.has_watchdog_daemon()
+                    and self._has_time(until)
+                ):
                     self._apply(Change.ARMED)
                 else:
                     self._save_fence(None)

@@ -1,4 +1,4 @@
-"""Discovers the set of an elected unit. Each further `Member` of the set has one of these roles:
+"""Discovers the set of an elected unit. Each further `SetUnit` of the set has one of these roles:
 
     part       stops with a member (PartOf=), or a member starts it and it is bound to one.
                A part can be a slice, with processes that others have started: see `foreign`
@@ -37,7 +37,7 @@ _ANY = "raftd-any"
 """A placeholder instance name. systemd cannot show a template, but can show any instance of it."""
 
 
-class Member(NamedTuple):
+class SetUnit(NamedTuple):
     """A unit of a set. `role` is "elected" or one of the roles above. `starts` is true if the unit
     starts with the set. `group` is its control group, if it can have processes."""
 
@@ -99,7 +99,7 @@ class Graph:
 
 def discover(
     graph: Graph, root: str, others: Collection[str] = (), *, fences: bool = False
-) -> list[Member]:
+) -> list[SetUnit]:
     """Return the members of the set, starting with the elected unit `root`.
 
     `others` are the units in this host's other sets. A set that `fences` keeps its mounts even
@@ -112,7 +112,7 @@ def discover(
     enabled = [name for name in roles if roles[name] == "part" and _is_enabled(graph[name])]
     enabled += side_triggers(graph, roles)
     started = graph.pulled([root, *enabled], roles)
-    return [Member(name, role, name in started, graph[name].group) for name, role in roles.items()]
+    return [SetUnit(name, role, name in started, graph[name].group) for name, role in roles.items()]
 
 
 def side_triggers(graph: Graph, members: Collection[str]) -> list[str]:
@@ -214,7 +214,7 @@ def _mounts(
     return sorted(mounts)
 
 
-def mount_users(graph: Graph, members: Sequence[Member]) -> dict[str, str]:
+def mount_users(graph: Graph, members: Sequence[SetUnit]) -> dict[str, str]:
     """Return the units and templates outside the set that require one of its mounts, each with the
     kind of guard that it needs.
 
@@ -236,7 +236,7 @@ def mount_users(graph: Graph, members: Sequence[Member]) -> dict[str, str]:
     return {name: "Condition" if name in pulled else "Assert" for name in users}
 
 
-def foreign_slices(members: Sequence[Member]) -> list[Member]:
+def foreign_slices(members: Sequence[SetUnit]) -> list[SetUnit]:
     """Return the slices in which no member runs, so that they are only for foreign processes.
     The generator gives the same slices a guard that keeps containers from starting in them."""
     slices = [each for each in members if each.name.endswith(".slice")]
@@ -244,12 +244,12 @@ def foreign_slices(members: Sequence[Member]) -> list[Member]:
     return [each for each in slices if not inside(each, others)]
 
 
-def inside(outer: Member, members: Iterable[Member]) -> list[Member]:
+def inside(outer: SetUnit, members: Iterable[SetUnit]) -> list[SetUnit]:
     """Return the members that run in the slice `outer`."""
     return [each for each in members if outer.group and each.group.startswith(f"{outer.group}/")]
 
 
-def comparable(graph: Graph, members: Sequence[Member]) -> list[str]:
+def comparable(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
     """Return the units that start with the set, under names that are equal on all hosts with the
     same configuration."""
     names = [each.name for each in members if each.starts and each.role != "mount"]
@@ -281,7 +281,7 @@ def _short_name(name: str) -> str:
     return name
 
 
-def further_locks(members: Sequence[Member]) -> tuple[str, ...]:
+def further_locks(members: Sequence[SetUnit]) -> tuple[str, ...]:
     """Return the locks that a set needs in addition to the lock of its elected unit."""
     services = [each.name for each in members if each.name.endswith(".service")]
     roots = {each.name for each in members if each.role == "elected"}

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftctl.explain.records import Event, Records
-from raftctl.units import duration
+from raftctl.explain.records import MemberEvent, Records
+from raftctl.formats import duration
 
 
 class Cause(NamedTuple):
@@ -72,7 +72,7 @@ def _journal(node: str) -> str:
     return f"journalctl -u raftd@{node}"
 
 
-def _ended(end: Event) -> Cause:
+def _ended(end: MemberEvent) -> Cause:
     """Return the cause for a process that exited. `end` is its last event, or its next start."""
     node = end.node
     remedy = f"on {node}: {_journal(node)}"
@@ -90,7 +90,7 @@ def _ended(end: Event) -> Cause:
     return Cause("killed", (node,), text, remedy, unknown)
 
 
-def _stepped_down(records: Records, end: Event) -> Cause:
+def _stepped_down(records: Records, end: MemberEvent) -> Cause:
     node, reason = end.node, end.reason
     if reason in _PLANNED:
         return Cause(reason, (node,), f"{node} {_PLANNED[reason]}")
@@ -107,7 +107,7 @@ def _stepped_down(records: Records, end: Event) -> Cause:
     return Cause("unknown", (), f"{node} was replaced", f"on {node}: {_journal(node)}", unknown)
 
 
-def _frozen(end: Event) -> Cause:
+def _frozen(end: MemberEvent) -> Cause:
     node = end.node
     return Cause(
         "frozen",
@@ -118,7 +118,7 @@ def _frozen(end: Event) -> Cause:
     )
 
 
-def _disk(records: Records, end: Event) -> Cause:
+def _disk(records: Records, end: MemberEvent) -> Cause:
     node = end.node
     problems = records.find(end.term, "disk-problem", node=node)
     began = next((each for each in reversed(problems) if end in records.after(each)), None)
@@ -139,7 +139,7 @@ def _disk(records: Records, end: Event) -> Cause:
     return Cause(end.reason, (node,), text, remedy)
 
 
-def _no_quorum(records: Records, end: Event) -> Cause:
+def _no_quorum(records: Records, end: MemberEvent) -> Cause:
     """Return the cause for a leader that lost its quorum.
 
     A partition is reported only between nodes that both kept running and both lost contact."""

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftctl.explain.causes import Cause, cause_of
-from raftctl.explain.records import Event, Records, sentence
-from raftctl.units import duration, moment
+from raftctl.explain.records import MemberEvent, Records, sentence
+from raftctl.formats import duration, moment
 
 
-class Change(NamedTuple):
+class LeaderChange(NamedTuple):
     """One leader change. `leader` is None if no responding node knows a successor of `previous`."""
 
     term: int | None
@@ -28,7 +28,7 @@ class Change(NamedTuple):
     evidence: tuple[str, ...] = ()
 
 
-def changes(records: Records) -> list[Change]:
+def changes(records: Records) -> list[LeaderChange]:
     leaders = {each.previous_term: each.previous for each in records if each.previous}
     leaders |= {each.term: each.leader for each in records if each.leader}
     found, last = [], 0
@@ -43,11 +43,15 @@ def changes(records: Records) -> list[Change]:
             text = f"no responding node receives heartbeats from the leader {leaders[last]}"
             unknown = f"whether it failed, or is still the leader while {end.node} is partitioned"
             cause = cause._replace(nodes=(), text=text, unknown=unknown)
-        found.append(Change(None, None, end.time_ms, leaders[last], last, cause, None, evidence))
+        found.append(
+            LeaderChange(None, None, end.time_ms, leaders[last], last, cause, None, evidence)
+        )
     return found
 
 
-def _change(records: Records, seen: list[Event], previous: str | None, last: int) -> Change:
+def _change(
+    records: Records, seen: list[MemberEvent], previous: str | None, last: int
+) -> LeaderChange:
     # A node that was offline learns of a leader late, so prefer the leader's own timestamp.
     first = min(seen, key=lambda each: (each.node != each.leader, each.time_ms))
     term, leader = first.term, first.leader
@@ -55,7 +59,7 @@ def _change(records: Records, seen: list[Event], previous: str | None, last: int
         cause = Cause("unknown", (), "not recorded", unknown="the records begin with this term")
         if term == 1 or records.find(0, "started", node=leader):
             cause = Cause("first", (), "the cluster elected its first leader")
-        return Change(term, leader, first.time_ms, None, None, cause)
+        return LeaderChange(term, leader, first.time_ms, None, None, cause)
     cause = cause_of(records, previous, last)
     if term > last + 1 and records.missing:
         gap = f"whether there was a leader between terms {last} and {term}"
@@ -70,10 +74,10 @@ def _change(records: Records, seen: list[Event], previous: str | None, last: int
     )
     no_writes_ms = min(measured.values()) if is_known else None
     evidence = tuple(_evidence(records, last))
-    return Change(term, leader, first.time_ms, previous, last, cause, no_writes_ms, evidence)
+    return LeaderChange(term, leader, first.time_ms, previous, last, cause, no_writes_ms, evidence)
 
 
-def _without_successor(records: Records, leader: str, term: int) -> Event | None:
+def _without_successor(records: Records, leader: str, term: int) -> MemberEvent | None:
     if leader in records.events:
         return records.ending(leader, term)
     followers = dict.fromkeys(each.node for each in records.find(term, "leader"))

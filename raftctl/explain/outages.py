@@ -18,8 +18,8 @@ from raftctl.explain import leaders
 from raftctl.explain.moves import history, text
 from raftctl.explain.records import Records
 from raftctl.failure import Failure
+from raftctl.formats import duration, moment
 from raftctl.session import Session
-from raftctl.units import duration, moment
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS, UNITS
 from raftd.workloads.status import Status

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from raftctl.formats import duration
 from raftctl.session import Session
-from raftctl.units import duration
 from raftd.client.protocol import NODE
 
 _TIMEOUT_MS = 2000
@@ -21,7 +21,7 @@ _END_NO_TERM = {"committed", "disk-problem", "disk-recovered", "clone"}
 _DISKS = {"disk-full": "is full", "disk-slow": "is stalled on a write"}
 
 
-class Event(NamedTuple):
+class MemberEvent(NamedTuple):
     node: str
     kind: str
     time_ms: int
@@ -43,35 +43,35 @@ class Records:
     could not be fetched."""
 
     def __init__(self, answer: Iterable[Mapping[str, Any]]) -> None:
-        self.events: dict[str, list[Event]] = {}
+        self.events: dict[str, list[MemberEvent]] = {}
         self.missing: dict[str, str] = {}
-        self._by_term: dict[int, list[Event]] = {}
+        self._by_term: dict[int, list[MemberEvent]] = {}
         for record in answer:
             node = record["node"]
             if record.get("missing"):
                 self.missing[node] = record["missing"]
                 continue
             self.events[node] = [
-                Event(node, **{key: each[key] for key in Event._fields if key in each})
+                MemberEvent(node, **{key: each[key] for key in MemberEvent._fields if key in each})
                 for each in record["events"]
             ]
         for event in self:
             self._by_term.setdefault(event.term, []).append(event)
 
-    def __iter__(self) -> Iterator[Event]:
+    def __iter__(self) -> Iterator[MemberEvent]:
         for events in self.events.values():
             yield from events
 
-    def find(self, term: int, *kinds: str, node: str | None = None) -> list[Event]:
+    def find(self, term: int, *kinds: str, node: str | None = None) -> list[MemberEvent]:
         found = self._by_term.get(term, ())
         return [each for each in found if each.kind in kinds and node in {None, each.node}]
 
-    def after(self, event: Event) -> list[Event]:
+    def after(self, event: MemberEvent) -> list[MemberEvent]:
         """Return the events that the same node recorded after `event`."""
         own = self.events[event.node]
         return own[own.index(event) + 1 :]
 
-    def ending(self, node: str, term: int) -> Event | None:
+    def ending(self, node: str, term: int) -> MemberEvent | None:
         """Return the event with which `node` finally stopped leading or following in `term`."""
         found, follows = None, False
         for each in self._by_term.get(term, ()):
@@ -90,7 +90,7 @@ def fetch(session: Session) -> Records:
     return Records(session.call(f"{NODE}.GetEvents", {"timeout_ms": timeout_ms})["records"])
 
 
-def sentence(event: Event) -> str | None:
+def sentence(event: MemberEvent) -> str | None:
     """Describe an event that concerns the node itself. Return None for the steps of an election."""
     node, long = event.node, duration(event.duration_ms)
     trouble = _DISKS.get(event.reason, "rejects writes")

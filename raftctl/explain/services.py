@@ -12,8 +12,8 @@ from raftctl.exit_codes import ExitCode
 from raftctl.explain import leaders, moves, outages, records
 from raftctl.explain.resets import Reset, resets
 from raftctl.failure import Failure
+from raftctl.formats import moment
 from raftctl.session import Session
-from raftctl.units import moment
 from raftd.workloads.services import UNRECORDED
 
 _NEAR_MS = 300_000

@@ -1,4 +1,4 @@
-"""The files through which agents (`FenceFiles`) and the watchdog daemon (`KeeperFiles`) interact.
+"""The files through which agents (`FenceFiles`) and the watchdog daemon (`WatchdogFiles`) interact.
 
 /run/raftd-elect/NAME.fence     `until` of a fenced set, in ms. The file exists from before the set
                                 starts until it has completely stopped or enters maintenance mode.
@@ -42,10 +42,10 @@ class FenceFiles:
         else:
             overwrite(f"{self._run}/{self._name}.fence", b"%20d" % (until * 1000))
 
-    def has_keeper(self) -> bool:
+    def has_watchdog_daemon(self) -> bool:
         return self._keeper() == READY
 
-    def keeper_is_stopping(self) -> bool:
+    def watchdog_daemon_is_stopping(self) -> bool:
         return self._keeper() == STOPPING
 
     def _keeper(self) -> bytes:
@@ -70,7 +70,7 @@ class FenceFiles:
                 remove(f"{self._saved}/{self._name}.reset")
 
 
-class KeeperFiles:
+class WatchdogFiles:
     """The files as the watchdog daemon uses them.
 
     Raises BlockingIOError or PermissionError if another watchdog daemon is running."""

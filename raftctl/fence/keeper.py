@@ -1,6 +1,6 @@
 """The watchdog daemon's logic: feed the watchdog only while every fenced set has time left.
 
-`Keeper.turn` must be called frequently. "The keeper" below is the watchdog daemon.
+`WatchdogFeeder.turn` must be called frequently. "The keeper" below is the watchdog daemon.
 
 Another host can get a set's lock at `until`. If the set has not stopped, this host must be reset
 before `until`, but not more than GRACE_S before it: agents of all releases count on that time.
@@ -30,7 +30,7 @@ import math
 from collections.abc import Callable
 
 from raftctl.fence.device import TIMEOUT_S, Device
-from raftctl.fence.files import READY, STOPPING, KeeperFiles
+from raftctl.fence.files import READY, STOPPING, WatchdogFiles
 
 TURN_S = 0.25
 GRACE_S = 5
@@ -41,8 +41,8 @@ _LAST_RESORT_S = 1
 """With less time left, the device has failed to reset the host."""
 
 
-class Keeper:
-    def __init__(self, device: Device, files: KeeperFiles, now: Callable[[], float]) -> None:
+class WatchdogFeeder:
+    def __init__(self, device: Device, files: WatchdogFiles, now: Callable[[], float]) -> None:
         self._device = device
         self._files = files
         self._now = now

@@ -18,8 +18,8 @@ from queue import SimpleQueue
 from raftctl.exit_codes import ExitCode
 from raftctl.fence.device import Device
 from raftctl.fence.drivers import Unfit, load
-from raftctl.fence.files import KeeperFiles
-from raftctl.fence.keeper import TURN_S, Keeper
+from raftctl.fence.files import WatchdogFiles
+from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 from raftctl.notify import notify
 
 DEVICE_S = 10.0
@@ -37,7 +37,7 @@ def main(argv: Sequence[str], top: str = "") -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, _STOP)
     try:
         try:
-            files = KeeperFiles(top)
+            files = WatchdogFiles(top)
         except (BlockingIOError, PermissionError):
             raise Unfit("another raftd-fence@ service is running: use only one per host") from None
         load(argv[0], top)
@@ -51,8 +51,8 @@ def main(argv: Sequence[str], top: str = "") -> int:
     return ExitCode.OK
 
 
-def _keep(device: Device, files: KeeperFiles) -> None:
-    keeper = Keeper(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
+def _keep(device: Device, files: WatchdogFiles) -> None:
+    keeper = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
     _begin(keeper)
     with suppress(OSError):
         notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
@@ -69,7 +69,7 @@ def _keep(device: Device, files: KeeperFiles) -> None:
         must_end = bool(signal.sigpending() & _STOP)  # they are blocked, so they stay pending
 
 
-def _begin(keeper: Keeper) -> None:
+def _begin(keeper: WatchdogFeeder) -> None:
     """Run the first turn, which opens the device. Retry for DEVICE_S if the device is missing."""
     give_up_at = time.monotonic() + DEVICE_S
     while True:
@@ -95,7 +95,7 @@ def _avoid_delays() -> None:
         ctypes.CDLL(None).mlockall(_ALL_PAGES_ONCE_USED)
 
 
-def _note(changes: SimpleQueue[frozenset[str]], files: KeeperFiles) -> None:
+def _note(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:
     """Record and log imminent resets. Runs in its own thread: the journal and the disk may hang."""
     before = frozenset[str]()
     while True:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftctl import encoding, keys, units
+from raftctl import encoding, formats, keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs import losses
@@ -112,8 +112,8 @@ class Job:
     def _is_due(self, last: Run, now_ms: int) -> bool:
         if jobs.is_in_the_future(last, now_ms, self._every_ms):
             raise Failure(
-                f"the last run has a start time in the future, {units.moment(last.started_ms)}; if"
-                f" the clocks are now correct, run `raftctl kv delete {JOBS}{self._name}`"
+                f"the last run has a start time in the future, {formats.moment(last.started_ms)};"
+                f" if the clocks are now correct, run `raftctl kv delete {JOBS}{self._name}`"
             )
         return now_ms - last.period_began_ms >= self._every_ms
 
@@ -140,7 +140,7 @@ class Job:
                 " to see which clock is wrong"
             )
         raise Failure(
-            f"the clocks of this host and of {leader} differ by {units.duration(abs(ahead_ms))},"
+            f"the clocks of this host and of {leader} differ by {formats.duration(abs(ahead_ms))},"
             " more than a tenth of the period: check them with timedatectl"
         )
 

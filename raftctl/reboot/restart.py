@@ -15,8 +15,8 @@ from raftctl.elect.survey import do, leases
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.reboot import turns
-from raftctl.reboot.steps import Later, danger, problem, wait_until_none
-from raftctl.reboot.this_host import Host
+from raftctl.reboot.steps import Postponed, danger, problem, wait_until_none
+from raftctl.reboot.this_host import RebootHost
 from raftctl.session import Session
 from raftd.client import calls
 from raftd.workloads.reboots import NO_BOOT, Turn
@@ -32,12 +32,12 @@ ABSENCE_S = 5.0
 """A service on this host must tolerate the absence of its node for at least this long."""
 
 
-def restart_node(session: Session, host: Host, unit: str) -> str:
+def restart_node(session: Session, host: RebootHost, unit: str) -> str:
     """Restart the systemd unit of the node, and return the node's name when the node works again.
 
     Raises Later if it is not this host's turn, and Failure."""
-    if not host.is_alone():
-        raise Later("another `raftctl restart` or `raftctl reboot` is running on this host")
+    if not host.try_lock():
+        raise Postponed("another `raftctl restart` or `raftctl reboot` is running on this host")
     if host.is_stopping():
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
     name, lease = _take_turn(session, host)
@@ -54,18 +54,18 @@ def restart_node(session: Session, host: Host, unit: str) -> str:
     return name
 
 
-def _take_turn(session: Session, host: Host) -> tuple[str, int]:
+def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     """Return the name of the node and the lease of its turn."""
     before = turns.read(session)
     status: Status = fetch(session)  # type: ignore[assignment]
     if before is not None and turns.is_in_use(before, status):
-        raise Later(turns.describe(before, status))
+        raise Postponed(turns.describe(before, status))
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
     lease = do(session, calls.grant(TURN_S)).id
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
     if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
         _release(session, lease)
-        raise Later("another host took the turn first")
+        raise Postponed("another host took the turn first")
     return name, lease
 
 
@@ -89,7 +89,7 @@ def _check_services(session: Session) -> None:
             raise Failure(f"{sentence} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 
 
-def _wait_for_recovery(session: Session, host: Host, unit: str) -> None:
+def _wait_for_recovery(session: Session, host: RebootHost, unit: str) -> None:
     end = host.monotonic() + RECOVERY_S
     while True:
         try:

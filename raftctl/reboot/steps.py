@@ -16,7 +16,7 @@ from raftctl.elect.survey import why_needed
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.reboot import turns, work
-from raftctl.reboot.this_host import CHECKS, Host
+from raftctl.reboot.this_host import CHECKS, RebootHost
 from raftctl.session import Session
 from raftd.workloads.reboots import Turn, is_overdue
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _PAUSE_S = 1.0
 
 
-class Later(Exception):
+class Postponed(Exception):
     """This host cannot reboot or restart its node yet. This is not an error: try again later."""
 
 
@@ -34,7 +34,7 @@ class Steps:
     def __init__(
         self,
         session: Session,
-        host: Host,
+        host: RebootHost,
         drain: Callable[[], object],
         undrain: Callable[[], object],
         say: Callable[[str, str], None],
@@ -50,8 +50,8 @@ class Steps:
         """Perform the next step that is due on this host. Raises Later, Failure.
 
         `why_not` returns why this host should not reboot now, or None."""
-        if not self._host.is_alone():
-            raise Later("another `raftctl reboot` is running on this host")
+        if not self._host.try_lock():
+            raise Postponed("another `raftctl reboot` is running on this host")
         turn, status = turns.read(self._session), self._status()
         name = status["node"]
         if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
@@ -59,7 +59,7 @@ class Steps:
             turn = None
         ours = turn if turn is not None and turn.node == name else None
         if ours is not None and self._host.is_stopping():
-            raise Later("this host is already rebooting")
+            raise Postponed("this host is already rebooting")
         theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
         if theirs is not None and is_overdue(theirs, self._now_ms(status)):
             sentence = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
@@ -70,11 +70,11 @@ class Steps:
             self._say("nothing", reason)
             return
         if theirs is not None:
-            raise Later(turns.describe(theirs, status))
+            raise Postponed(turns.describe(theirs, status))
         ours = ours or self._take(turn, name)
         try:
             self._reboot(ours)
-        except Later:
+        except Postponed:
             self._host.allow_installing()
             raise
 
@@ -99,7 +99,7 @@ class Steps:
         turn = turns.read(self._session)
         if turn is None or turn.node != name:
             self._host.allow_installing()
-            raise Later("another host took the turn first")
+            raise Postponed("another host took the turn first")
         return turn
 
     def _reboot(self, turn: Turn) -> None:
@@ -120,9 +120,9 @@ class Steps:
         """Raise Later if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
         reason = next(work.unfinished(self._session, self._host), None)
         if reason := reason or self._why_blocked(name):
-            raise Later(reason)
+            raise Postponed(reason)
         if self._host.is_installing():
-            raise Later("apt or dpkg is changing packages on this host")
+            raise Postponed("apt or dpkg is changing packages on this host")
 
     def _why_blocked(self, name: str) -> str | None:
         """Return the finding that blocks a reboot, as a message, or None.
@@ -148,7 +148,9 @@ class Steps:
         return turns.agreed_ms(status, int(self._host.time() * 1000))
 
 
-def wait_until_none(session: Session, host: Host, find: Callable[[Status], str | None]) -> Status:
+def wait_until_none(
+    session: Session, host: RebootHost, find: Callable[[Status], str | None]
+) -> Status:
     """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
     end = host.monotonic() + session.seconds
     while True:

@@ -23,7 +23,7 @@ _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop
 _NOT_OURS = (".dpkg-old", ".dpkg-dist", ".dpkg-new", ".dpkg-tmp", "~")
 
 
-class Host:
+class RebootHost:
     def __init__(self) -> None:
         self._files: dict[Path, int] = {}
         """Open lock files. Each lock lasts until its file is closed or raftctl exits."""
@@ -43,7 +43,7 @@ class Host:
     def needs_reboot(self) -> bool:
         return _NEEDS_REBOOT.exists()
 
-    def is_alone(self) -> bool:
+    def try_lock(self) -> bool:
         """Take this host's reboot lock. Return False if another reboot or restart holds it."""
         try:
             fcntl.flock(self._open(_LOCK), fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -79,7 +79,7 @@ class Host:
             self._files[path] = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         return self._files[path]
 
-    def comes_back(self) -> bool:
+    def is_timer_enabled(self) -> bool:
         """Return whether the timer that releases the turn after a reboot is enabled."""
         return _run("systemctl", "--quiet", "is-enabled", TIMER) == 0
 

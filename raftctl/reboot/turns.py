@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftctl import encoding, units
+from raftctl import encoding, formats
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.session import Session
@@ -64,7 +64,7 @@ def member(status: Status, name: str) -> Member | None:
 
 def describe(turn: Turn, status: Status) -> str:
     """Describe which host has the turn, since when, and what it is waiting for."""
-    since = units.moment(turn.since_ms)
+    since = formats.moment(turn.since_ms)
     if turn.boot == reboots.NO_BOOT:
         return f"{turn.node} has been restarting its node since {since}"
     return f"{turn.node} has had the turn to reboot since {since}: {_state(turn, status)}"
@@ -101,6 +101,6 @@ def warn(session: Session, answer: dict[str, Any], own_ms: int) -> dict[str, Any
     if turn is None or holder is None:
         return answer
     if reboots.is_overdue(turn, now_ms := agreed_ms(status, own_ms)):
-        age = units.duration(now_ms - turn.since_ms)
+        age = formats.duration(now_ms - turn.since_ms)
         holder["warnings"].append(f"has had the turn to reboot for {age}, which blocks other hosts")
     return answer

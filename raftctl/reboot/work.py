@@ -12,13 +12,13 @@ from pathlib import Path
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs import claims, losses
-from raftctl.reboot.this_host import Host
+from raftctl.reboot.this_host import RebootHost
 from raftctl.session import Session
 
 _ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
 
 
-def unfinished(session: Session, host: Host) -> Iterator[str]:
+def unfinished(session: Session, host: RebootHost) -> Iterator[str]:
     """Yield a message for each inhibitor lock or job that blocks a reboot. Raises Failure.
 
     A job that requested the reboot itself is ignored."""

@@ -14,7 +14,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from raftctl import findings, units
+from raftctl import findings, formats
 from raftctl.text import clean, cut
 from raftctl.top.trends import Rates, Reading
 
@@ -116,7 +116,7 @@ def _sizes(reading: Reading) -> Text:
         "free": "disk_free_bytes",
     }
     parts = [
-        f"{word} {units.size(int(reading.total(name)))}"
+        f"{word} {formats.size(int(reading.total(name)))}"
         for word, name in sizes.items()
         if reading.has(name)
     ]
@@ -133,7 +133,7 @@ def _members(status: Status, name_width: int) -> list[Row]:
             cut(each["name"], name_width, "..."),
             f"{role}, drained" if each.get("drained") else role,
             *(each.get(field) for field in ("term", "applied_index", "behind")),
-            None if uptime_ms is None else units.duration(uptime_ms),
+            None if uptime_ms is None else formats.duration(uptime_ms),
             each.get("version"),
         ]
         is_well = each["reachable"] and not each.get("problem")

@@ -3,7 +3,7 @@
 The Varlink socket, the etcd port and the metrics port reach the node only through this package.
 Each call identifies its `Caller`, is checked against the access rules and limits, and fails with an
 exception from raftd.errors. Start with api.py, which assembles the parts, then read access.py and
-store.py. To follow a lock, read leases.py, keeper.py and locks.py.
+store.py. To follow a lock, read leases.py, renewer.py and locks.py.
 
 Access and limits
     access, rights                      who may do what
@@ -17,7 +17,7 @@ Keys and values
 Leases and locks
     leases, lease_finder, ttls          granting, renewing and revoking leases
     remote_leases, renewal              etcd's lease calls, and the retries of a keep-alive
-    sessions, keeper, session_files     leases that the node renews for a local client
+    sessions, renewer, session_files    leases that the node renews for a local client
     locks, lock_queue, waiters          lock queues
 Remote clients
     clients, client_list, outdated_members              accounts and their rights

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 
 T = TypeVar("T")
 
@@ -15,12 +15,12 @@ T = TypeVar("T")
 class Answer(msgspec.Struct, Generic[T], frozen=True, eq=False):
     """The pending result of a call. Awaiting it returns the value or raises the call's error.
 
-    A server with thousands of calls uses `promise` and `decode` instead, which need no task.
-    `decode` converts the result of the promise into the value, or raises CallFailed.
+    A server with thousands of calls uses `future` and `decode` instead, which need no task.
+    `decode` converts the result of the future into the value, or raises CallFailed.
     """
 
-    promise: Promise[Any]
+    future: Future[Any]
     decode: Callable[[Any], T]
 
     def __await__(self) -> Generator[Any, None, T]:
-        return self.decode((yield from self.promise.__await__()))
+        return self.decode((yield from self.future.__await__()))

@@ -14,9 +14,9 @@ from raftd.api.clients import Clients
 from raftd.api.cluster import Cluster
 from raftd.api.endpoints import Endpoints
 from raftd.api.exports import Exports
-from raftd.api.health import Health
+from raftd.api.health import ClusterHealth
 from raftd.api.intervals import Intervals
-from raftd.api.keys import Keys
+from raftd.api.keys import MemberKeys
 from raftd.api.leases import Leases
 from raftd.api.locks import Locks
 from raftd.api.members import Members
@@ -51,7 +51,7 @@ class Api:
         self.exports = Exports(node)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
-        self.health = Health(node, self.store, self.locks)
+        self.health = ClusterHealth(node, self.store, self.locks)
         self.metrics = Metrics(node, self.health, self.watches)
         self.members = Members(node)
-        self.keys = Keys(node)
+        self.keys = MemberKeys(node)

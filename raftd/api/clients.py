@@ -93,7 +93,7 @@ class Clients:
             revision = done.revision
         if stored is not None:
             warnings += await outdated_members(self._node, name, revision, deadline)
-        await _let_ports_look(deadline)
+        await _wait_for_ports_to_reload(deadline)
         return client, stored is not None, warnings
 
     async def _hash(self, password: str | None) -> str | None:
@@ -127,7 +127,7 @@ class Clients:
             if done.existed
             else []
         )
-        await _let_ports_look(deadline)
+        await _wait_for_ports_to_reload(deadline)
         return done.existed, warnings
 
     async def listed(self, *, stale: bool, caller: Caller, timeout: float) -> dict[str, Client]:
@@ -222,7 +222,7 @@ def _clients_in(rows: dict[bytes, Item]) -> dict[str, Client]:
     return clients_in((key, item.value) for key, item in rows.items())
 
 
-async def _let_ports_look(deadline: float) -> None:
+async def _wait_for_ports_to_reload(deadline: float) -> None:
     """Wait briefly, so that a script's next command sees the change on every up-to-date node."""
     await trio.sleep_until(min(deadline, trio.current_time() + 3 * PAUSE))
 

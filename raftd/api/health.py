@@ -1,4 +1,4 @@
-"""`Health` reports the cluster status with all findings, and whether this node is ready.
+"""`ClusterHealth` reports the cluster status with all findings, and whether this node is ready.
 
 Everything is computed on demand; there is no background task. Timeouts are in seconds.
 """
@@ -10,7 +10,7 @@ import trio
 
 from raftd.api.access import DAEMON, Action, Caller, check
 from raftd.api.diagnosis import rules
-from raftd.api.diagnosis.reading import Reading, Workloads
+from raftd.api.diagnosis.reading import WorkloadReader, Workloads
 from raftd.api.locks import Locks
 from raftd.api.store import Store
 from raftd.errors import CallFailed, NoQuorum
@@ -23,7 +23,7 @@ MONITOR = Caller(DAEMON.uid)
 """Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
 
 
-class Health:
+class ClusterHealth:
     def __init__(self, node: Node, store: Store, locks: Locks) -> None:
         self._node = node
         self._store = store
@@ -61,7 +61,7 @@ class Health:
     ) -> Workloads:
         """Return the workloads according to this node's applied state. Raises CallFailed."""
         with trio.move_on_after(timeout):
-            reading = Reading(self._store, self._locks, caller, timeout)
+            reading = WorkloadReader(self._store, self._locks, caller, timeout)
             return await reading.workloads(failovers=failovers)
         raise NoQuorum("timed out reading the node's state")
 

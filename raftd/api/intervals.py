@@ -24,7 +24,7 @@ from raftd.api.watches import READ_TIMEOUT, Watch, Watches, reader_of
 from raftd.errors import Code
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Floor
-from raftd.scheduler.promise import Promise, Recipient
+from raftd.scheduler.future import Future, Recipient
 from raftd.state_machine import features
 from raftd.state_machine.kv import compaction, transacting
 from raftd.state_machine.kv.commands import (
@@ -129,7 +129,7 @@ class Intervals:
             read = self._store.read
             return read(Several(keys), decode_rows, stale=False, caller=caller, timeout=timeout)
         except errors.CallFailed as error:
-            return Answer(Promise.failed(error), decode_rows)
+            return Answer(Future.failed(error), decode_rows)
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
@@ -166,8 +166,8 @@ class Intervals:
 
     def _propose(
         self, txn: Transaction, reads: _Reads, caller: Caller, timeout: float
-    ) -> Promise[_Done]:
-        done: Promise[_Done] = Promise()
+    ) -> Future[_Done]:
+        done: Future[_Done] = Future()
         deadline = self._node.core.scheduler.now + timeout
         applied = self._store.propose(txn, caller=caller, timeout=timeout)
         applied.when_done(partial(self._recall, txn, reads, caller, deadline, done))
@@ -179,8 +179,8 @@ class Intervals:
         reads: _Reads,
         caller: Caller,
         deadline: float,
-        done: Promise[_Done],
-        applied: Promise[bytes],
+        done: Future[_Done],
+        applied: Future[bytes],
     ) -> None:
         if (decided := self._store.decided(applied, done)) is None:
             return
@@ -253,7 +253,7 @@ def _put_or(txn: Transaction, done: _Done) -> Transacted:
     return Transacted(decided.revision, True, (Found((), 1, False, decided.revision),))
 
 
-def _recalled(decided: Decided, done: Promise[_Done], answer: Promise[bytes]) -> None:
+def _recalled(decided: Decided, done: Future[_Done], answer: Future[bytes]) -> None:
     try:
         recalled: Recalled = decode_answer(answer.result())
     except errors.CallFailed as error:

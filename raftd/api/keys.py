@@ -1,4 +1,4 @@
-"""`Keys` issues join tokens and rotates the members' keys. Its methods raise CallFailed."""
+"""`MemberKeys` issues join tokens and rotates the members' keys. Its methods raise CallFailed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftd.raft.key_changes import RenewKeys
 from raftd.raft.refusals import no_member
 
 
-class Keys:
+class MemberKeys:
     def __init__(self, node: Node) -> None:
         self._node = node
 
@@ -34,7 +34,7 @@ class Keys:
             url = short_address.encrypted(change.address)
             change = msgspec.structs.replace(change, address=url)
             checked(change)
-        except (settings.Wrong, Refused) as wrong:
+        except (settings.InvalidSetting, Refused) as wrong:
             raise Invalid(str(wrong)) from None
         if not self._node.has_own_keys:
             raise Invalid(

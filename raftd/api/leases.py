@@ -9,7 +9,7 @@ A holder must stop relying on its lease at `until_ms`, and nobody else gets what
 then. That time is on the host's CLOCK_BOOTTIME, which keeps running during a suspend. It is one TTL
 after the last acknowledged keep-alive was sent. The cluster expires the lease some time later: see
 raftd.node.sessions for the leases of sessions, and raftd.node.requests.leases for all others.
-keeper.py sends the keep-alives.
+renewer.py sends the keep-alives.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from functools import partial
 
 import trio
 
-from raftd.api import keeper, ttls, waiters
+from raftd.api import renewer, ttls, waiters
 from raftd.api.access import (
     DAEMON,
     Caller,
@@ -31,7 +31,7 @@ from raftd.api.access import (
 from raftd.api.lease_finder import LeaseFinder
 from raftd.api.renewal import Renewal
 from raftd.api.session_files import SessionFiles
-from raftd.api.sessions import Held, Session
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.api.store import Store
 from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
@@ -64,7 +64,7 @@ class Leases:
         self._node = node
         self._store = store
         self._finder = LeaseFinder(node, store)
-        self._keeper = keeper.Keeper(node, boot_clock)
+        self._renewer = renewer.SessionRenewer(node, boot_clock)
         self.files = files or SessionFiles(None)
         self._is_stopping = False
 
@@ -79,13 +79,13 @@ class Leases:
 
     # ---- single leases
 
-    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
+    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> LeaseValidity:
         """Grant a lease. A TTL below `least_ttl_ms` is raised to that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"the TTL of a lease must be between 1 and {MAX_TTL_MS} ms")
         return await self._grant_new(LeaseGrant(max(ttl_ms, self.least_ttl_ms)), caller, timeout)
 
-    async def _grant_new(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
+    async def _grant_new(self, grant: LeaseGrant, caller: Caller, timeout: float) -> LeaseValidity:
         deadline = trio.current_time() + timeout
         while True:
             try:
@@ -95,41 +95,47 @@ class Leases:
                 if error.code != Code.LEASE_EXISTS or timeout <= 0:
                     raise
 
-    async def grant_as(self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
+    async def grant_as(
+        self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float
+    ) -> LeaseValidity:
         """Grant a lease with the ID `lease`. With 0, the ID is the revision of the grant."""
         return await self._grant(LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease), caller, timeout)
 
-    async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> Held:
-        sent = self._keeper.boot_clock()
+    async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> LeaseValidity:
+        sent = self._renewer.boot_clock()
         granted = await self._store.change(grant, caller=caller, timeout=timeout)
         is_direct = isinstance(grant, SessionGrant)
-        return Held.since(sent, grant.id or granted.revision, grant.ttl_ms, is_direct=is_direct)
+        return LeaseValidity.since(
+            sent, grant.id or granted.revision, grant.ttl_ms, is_direct=is_direct
+        )
 
-    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
+    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> LeaseValidity:
         """Renew a lease, retrying until the timeout. Raises LeaseLost, CallFailed."""
         (held,) = (await self.keep_all_alive([lease], caller=caller, timeout=timeout)).values()
         if isinstance(held, str):
             raise LeaseLost(lease, held)
         return held
 
-    async def extend(self, lease: int, *, caller: Caller, timeout: float) -> Held:
+    async def extend(self, lease: int, *, caller: Caller, timeout: float) -> LeaseValidity:
         """Like `keep_alive`, but a direct lease also gets the grace period, and needs no leader.
         Its holder calls this before it restarts itself."""
         deadline = trio.current_time() + timeout
         found = await self._finder.to_renew(lease, caller, timeout)
         if found is None:
-            raise LeaseLost(lease, keeper.GONE)
+            raise LeaseLost(lease, renewer.GONE)
         return await self._renew(found, caller, deadline, grace=True)
 
-    async def _renew(self, lease: Lease, caller: Caller, deadline: float, *, grace: bool) -> Held:
+    async def _renew(
+        self, lease: Lease, caller: Caller, deadline: float, *, grace: bool
+    ) -> LeaseValidity:
         """Renew a lease through the voters or the leader. Raises LeaseLost, CallFailed."""
         if lease.direct:
             send = partial(self._node.renewals.renew, [lease.id], grace=grace)
-            renewal = Renewal(self._node.core, send, self._keeper.boot_clock, tick(lease.ttl_ms))
+            renewal = Renewal(self._node.core, send, self._renewer.boot_clock, tick(lease.ttl_ms))
             sent, answer = await renewal.run(deadline)
             sent += GRACE if grace else 0
-            renewed = Held.since(sent, lease.id, lease.ttl_ms, is_direct=True)
-            held = keeper.lost_in(answer).get(lease.id, renewed)
+            renewed = LeaseValidity.since(sent, lease.id, lease.ttl_ms, is_direct=True)
+            held = renewer.lost_in(answer).get(lease.id, renewed)
         else:
             held = (await self._keep_found([lease.id], [lease], caller, deadline))[lease.id]
         if isinstance(held, str):
@@ -138,7 +144,7 @@ class Leases:
 
     async def keep_all_alive(
         self, ids: Sequence[int], *, caller: Caller, timeout: float
-    ) -> dict[int, Held | str]:
+    ) -> dict[int, LeaseValidity | str]:
         """Renew several leases with one message. A string in the result says why one is lost."""
         deadline = trio.current_time() + timeout
         found = await self._finder.all_of(ids, caller, timeout)
@@ -146,9 +152,9 @@ class Leases:
 
     async def _keep_found(
         self, ids: Sequence[int], found: Sequence[Lease], caller: Caller, deadline: float
-    ) -> dict[int, Held | str]:
+    ) -> dict[int, LeaseValidity | str]:
         ttls_ms = {each.id: each.ttl_ms for each in found}
-        gone = dict.fromkeys(ids, keeper.GONE)
+        gone = dict.fromkeys(ids, renewer.GONE)
         if not ttls_ms:
             return {**gone}
         send = partial(
@@ -158,21 +164,24 @@ class Leases:
             entry_revision=caller.entry_revision,
         )
         shortest = tick(min(ttls_ms.values()))
-        renewal = Renewal(self._node.core, send, self._keeper.boot_clock, shortest)
+        renewal = Renewal(self._node.core, send, self._renewer.boot_clock, shortest)
         sent, answer = await renewal.run(deadline)
         chosen = {each.id for each in found if each.id != each.granted}
         held = {
-            each.id: Held.since(sent, each.id, each.ttl_ms, is_direct=each.direct) for each in found
+            each.id: LeaseValidity.since(sent, each.id, each.ttl_ms, is_direct=each.direct)
+            for each in found
         }
-        told = {each[0]: Held.since(sent, *each) for each in answer.chosen if each[0] in chosen}
-        return {**gone, **held, **keeper.lost_in(answer), **told}
+        told = {
+            each[0]: LeaseValidity.since(sent, *each) for each in answer.chosen if each[0] in chosen
+        }
+        return {**gone, **held, **renewer.lost_in(answer), **told}
 
-    def seconds_left(self, held: Held) -> int:
+    def seconds_left(self, held: LeaseValidity) -> int:
         """Return the whole seconds for which a holder that counts from now may rely on the lease.
 
         This includes half of the cluster's margin, so a quick renewal gives the full TTL."""
         ttl = held.ttl_ms / 1000
-        left = held.until_ms / 1000 - self._keeper.boot_clock()
+        left = held.until_ms / 1000 - self._renewer.boot_clock()
         return math.floor(min(ttl, left + margin(held.ttl_ms, is_direct=held.is_direct) / 2))
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:
@@ -181,7 +190,7 @@ class Leases:
             return False
         change = self._store.change(LeaseRevoke((lease,)), caller=caller, timeout=timeout)
         existed = (await change).existed
-        self._keeper.lose(lease, keeper.GONE)
+        self._renewer.lose(lease, renewer.GONE)
         return existed
 
     async def close(self, lease: int, reason: str, *, caller: Caller, timeout: float) -> bool:
@@ -231,14 +240,14 @@ class Leases:
                 await self._make_file(held.id)
         else:
             held = await self._resume(resume, caller, timeout)
-        session = self._keeper.begin(held)
+        session = self._renewer.begin(held)
         try:
             yield session
         finally:
             if held.id in self.files:
-                self._node.core.scheduler.in_task(self._outlast, session, caller)
-            elif self._keeper.sessions.get(held.id) is session:
-                del self._keeper.sessions[held.id]
+                self._node.core.scheduler.in_task(self._keep_while_file_locked, session, caller)
+            elif self._renewer.sessions.get(held.id) is session:
+                del self._renewer.sessions[held.id]
                 if has_left() and not (keep or self._is_stopping):
                     self._give_back(held, caller)
 
@@ -251,7 +260,7 @@ class Leases:
             ttls.check_session(ttl_ms, reserve_ms, 0 if is_direct else self._election_ms)
         return SessionGrant(ttl_ms) if is_direct and ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
 
-    def _give_back(self, held: Held, caller: Caller) -> None:
+    def _give_back(self, held: LeaseValidity, caller: Caller) -> None:
         """Revoke the lease in the background. If that fails, the lease expires."""
         self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
 
@@ -266,26 +275,26 @@ class Leases:
         """Resume the sessions whose files an earlier daemon process has left locked. Until its
         lease has been read, each session is renewed through the leader, which is always safe."""
         for lease in self.files.find():
-            session = self._keeper.begin(Held(lease, self.least_ttl_ms, 0))
+            session = self._renewer.begin(LeaseValidity(lease, self.least_ttl_ms, 0))
             session.wants_lock = True
             self._node.core.scheduler.in_task(self._read_times, session)
-            self._node.core.scheduler.in_task(self._outlast, session, DAEMON)
+            self._node.core.scheduler.in_task(self._keep_while_file_locked, session, DAEMON)
 
     async def _read_times(self, session: Session) -> None:
-        while self._keeper.sessions.get(session.id) is session:
+        while self._renewer.sessions.get(session.id) is session:
             with suppress(CallFailed):
-                for lease in await self._finder.look_up([session.id], keeper.ANSWER_TIMEOUT):
-                    self._keeper.adjust(session, lease)
+                for lease in await self._finder.look_up([session.id], renewer.ANSWER_TIMEOUT):
+                    self._renewer.adjust(session, lease)
                 return
             await trio.sleep(FILE_INTERVAL)
 
-    async def _outlast(self, session: Session, caller: Caller) -> None:
+    async def _keep_while_file_locked(self, session: Session, caller: Caller) -> None:
         """Keep the session of a disconnected client alive while any process has its file locked."""
-        while (current := self._keeper.sessions.get(session.id)) is session:
+        while (current := self._renewer.sessions.get(session.id)) is session:
             if self._is_stopping:
                 return  # the next daemon process continues
             if not self.files.is_locked(session.id):
-                del self._keeper.sessions[session.id]
+                del self._renewer.sessions[session.id]
                 self._give_back(session.held, caller)
                 break
             await trio.sleep(FILE_INTERVAL)
@@ -293,17 +302,17 @@ class Leases:
             return  # a new connection has resumed it
         await self._node.core.scheduler.in_thread(self.files.remove, session.id)
 
-    async def _resume(self, lease: int, caller: Caller, timeout: float) -> Held:
+    async def _resume(self, lease: int, caller: Caller, timeout: float) -> LeaseValidity:
         """Check that the session can be resumed, and renew its lease to learn the time left."""
         deadline = trio.current_time() + timeout
         found = await self._finder.to_resume(lease, caller, timeout)
         if found is None or found.id != found.granted:
-            raise LeaseLost(lease, keeper.GONE)
+            raise LeaseLost(lease, renewer.GONE)
         if found.node != self._node.name:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
         if found.closed:
             raise LeaseLost(lease, found.closed)
-        session = Session(Held(lease, found.ttl_ms, 0))
+        session = Session(LeaseValidity(lease, found.ttl_ms, 0))
         is_in_doubt = waiters.is_in_doubt(self._node, session)
         if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)
@@ -315,6 +324,6 @@ class Leases:
         too, because a second voter may stop before this one is back."""
         self._is_stopping = True
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keeper.keep_all)
+            nursery.start_soon(self._renewer.keep_all)
             if self._node.core.state.configuration.is_voter(self._node.name):
                 nursery.start_soon(self._node.renewals.announce)

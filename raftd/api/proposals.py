@@ -18,7 +18,7 @@ from raftd.api.access import DAEMON, Caller, check_command, limits_for
 from raftd.api.validation import validate
 from raftd.errors import Code
 from raftd.node.node import Node
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import guards, queries
 from raftd.state_machine.kv.commands import (
@@ -52,11 +52,11 @@ def _came_after_upgrade(applied: bytes) -> bool:
 class Proposals:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._vetted: dict[Caller, deque[tuple[Promise[bytes], Callable[[], None]]]] = {}
+        self._vetted: dict[Caller, deque[tuple[Future[bytes], Callable[[], None]]]] = {}
         """Each caller's commands that wait for the guards: the pending check and a continuation."""
 
-    def propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Promise[bytes]:
-        """Check and propose a command. The promise yields the state machine's encoded result."""
+    def propose(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Future[bytes]:
+        """Check and propose a command. The future yields the state machine's encoded result."""
         is_guarded = False
         try:
             validate(command)
@@ -64,7 +64,7 @@ class Proposals:
                 check_command(caller, command)
                 is_guarded = not caller.client and guards.concern(command)
         except errors.CallFailed as error:
-            return Promise.failed(error)
+            return Future.failed(error)
         must_ask = is_guarded and not self._has_level
         if must_ask or (self._vetted and caller in self._vetted):
             return self._vet(command, caller, timeout, is_guarded)
@@ -76,7 +76,7 @@ class Proposals:
 
     def _send(
         self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         if caller.client:
             assert isinstance(command, ForClient)
             return self._send_for_client(command, caller, timeout)
@@ -88,22 +88,20 @@ class Proposals:
 
     def _send_at(
         self, level: int, command: BaseCommand, caller: Caller, timeout: float
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         if level and (reason := features.refusal(level, self._node.feature_level)):
-            return Promise.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
+            return Future.failed(errors.Refused(reason, code=Code.NOT_UPGRADED))
         return self._node.propose(encode(command), uid=caller.uid, timeout=timeout)
 
-    def _send_for_client(
-        self, command: ForClient, caller: Caller, timeout: float
-    ) -> Promise[bytes]:
+    def _send_for_client(self, command: ForClient, caller: Caller, timeout: float) -> Future[bytes]:
         fields = command, DAEMON.uid, caller.client, limits_for(caller, command)
         if self._node.feature_level >= OnBehalfOfClient.feature_level:
             checked = OnBehalfOfClient(*fields, caller.entry_revision)
             return self._node.propose(encode(checked), uid=caller.uid, timeout=timeout)
         deadline = trio.current_time() + timeout
-        result: Promise[bytes] = Promise()
+        result: Future[bytes] = Future()
 
-        def applied(answer: Promise[bytes]) -> None:
+        def applied(answer: Future[bytes]) -> None:
             if answer.error is None and _came_after_upgrade(answer.result()):
                 self._node.core.scheduler.in_task(
                     self._send_again, command, caller, deadline, failures=(errors.CallFailed,)
@@ -134,16 +132,16 @@ class Proposals:
 
     def _vet(
         self, command: BaseCommand, caller: Caller, timeout: float, is_guarded: bool
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         deadline = trio.current_time() + timeout
-        result: Promise[bytes] = Promise()
-        answer = Promise.done(_PASSED)
+        result: Future[bytes] = Future()
+        answer = Future.done(_PASSED)
         if is_guarded and not self._has_level:
             assert isinstance(command, ForClient)
             query = encode(queries.Vet(command, DAEMON.uid))
             answer = self._node.read(query, stale=False, timeout=timeout, reader=caller.reader)
 
-        def go_on() -> None:
+        def proceed() -> None:
             if answer.error is not None:
                 result.fail(answer.error)
             elif (found := queries.decode_answer(answer.result())).code and not self._has_level:
@@ -153,13 +151,13 @@ class Proposals:
             else:
                 self._send(command, caller, left, is_guarded).when_done(result.follow)
 
-        self._vetted.setdefault(caller, deque()).append((answer, go_on))
+        self._vetted.setdefault(caller, deque()).append((answer, proceed))
         answer.when_done(partial(self._send_vetted, caller))
         return result
 
-    def _send_vetted(self, caller: Caller, _: Promise[bytes]) -> None:
+    def _send_vetted(self, caller: Caller, _: Future[bytes]) -> None:
         while (waiting := self._vetted.get(caller)) and waiting[0][0].is_done:
-            go_on = waiting.popleft()[1]
+            proceed = waiting.popleft()[1]
             if not waiting:
                 del self._vetted[caller]
-            go_on()
+            proceed()

@@ -11,7 +11,7 @@ from raftd.api.access import Action, Caller, check, check_owner, may_use
 from raftd.api.intervals import Intervals
 from raftd.api.leases import Leases
 from raftd.api.limits import within
-from raftd.api.sessions import Held
+from raftd.api.sessions import LeaseValidity
 from raftd.api.store import decode_answer
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
@@ -38,7 +38,9 @@ class RemoteLeases:
         self._check_level = intervals.check_level
         self._dice = dice
 
-    async def grant(self, ttl_ms: int, lease: int = 0, *, caller: Caller, timeout: float) -> Held:
+    async def grant(
+        self, ttl_ms: int, lease: int = 0, *, caller: Caller, timeout: float
+    ) -> LeaseValidity:
         """Grant a lease with the ID `lease`, or with a random ID if that is 0."""
         self._check_level()
         within("ttl_ms", ttl_ms, 1, MAX_TTL_MS)

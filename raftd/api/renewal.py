@@ -14,7 +14,7 @@ import trio
 
 from raftd.errors import Busy, NoQuorum, OutcomeUnknown
 from raftd.node.core import Core
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveResponse
 
 PATIENCE_TICKS = 5
@@ -29,7 +29,7 @@ class Renewal:
     def __init__(
         self,
         core: Core,
-        send: Callable[[float], Promise[KeepAliveResponse]],
+        send: Callable[[float], Future[KeepAliveResponse]],
         boot_clock: Callable[[], float],
         tick: float,
     ) -> None:
@@ -37,8 +37,8 @@ class Renewal:
         self._send = send
         self._boot_clock = boot_clock
         self._tick = tick
-        self._outcome: Promise[tuple[float, KeepAliveResponse]] = Promise()
-        self._latest: Promise[KeepAliveResponse] | None = None
+        self._outcome: Future[tuple[float, KeepAliveResponse]] = Future()
+        self._latest: Future[KeepAliveResponse] | None = None
         self._failure = "timed out waiting for the cluster to respond"
         self._pause = trio.CancelScope()
         """Cancelled when there is an outcome, or when the latest attempt has failed."""
@@ -70,7 +70,7 @@ class Renewal:
             with trio.move_on_at(until) as self._pause:
                 await self._roles_changed.park()
 
-    def _finished(self, sent: float, attempt: Promise[KeepAliveResponse]) -> None:
+    def _finished(self, sent: float, attempt: Future[KeepAliveResponse]) -> None:
         error = attempt.error
         if error is None:
             self._outcome.set((sent, attempt.result()))

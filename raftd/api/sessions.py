@@ -1,6 +1,6 @@
 """`Session`: the state of a lease that the node reports to its connected holder.
 
-raftd.api.keeper keeps sessions alive, and raftd.api.locks says which of them hold a lock.
+raftd.api.renewer keeps sessions alive, and raftd.api.locks says which of them hold a lock.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ SHORT_PART = 7.5
 """The same for a direct lease below SHORT_TTL_MS: two ticks, so that it survives longer pauses."""
 
 
-class Held(msgspec.Struct, frozen=True):
+class LeaseValidity(msgspec.Struct, frozen=True):
     """The holder may rely on the lease `id` until `until_ms` on CLOCK_BOOTTIME."""
 
     id: int
@@ -27,7 +27,9 @@ class Held(msgspec.Struct, frozen=True):
     """The voters renew the lease (raftd.node.sessions), and not the leader."""
 
     @classmethod
-    def since(cls, sent: float, lease: int, ttl_ms: int, *, is_direct: bool = False) -> Held:
+    def since(
+        cls, sent: float, lease: int, ttl_ms: int, *, is_direct: bool = False
+    ) -> LeaseValidity:
         """Return the lease as renewed by a keep-alive that was `sent` at this boot time."""
         return cls(lease, ttl_ms, int(sent * 1000) + ttl_ms, is_direct)
 
@@ -44,7 +46,7 @@ class Session:
     """A lease that this node renews. `held` says until when the client may rely on it, and `place`
     whether the client holds the lock that it has requested. `next` waits for a change to either."""
 
-    def __init__(self, held: Held) -> None:
+    def __init__(self, held: LeaseValidity) -> None:
         self.held = held
         self._sent_ms = held.until_ms - held.ttl_ms
         """When the newest successful keep-alive was sent."""
@@ -66,7 +68,7 @@ class Session:
     def until_ms(self) -> int:
         return self.held.until_ms
 
-    async def next(self) -> Held:
+    async def next(self) -> LeaseValidity:
         """Wait until the session has changed since the last call. Raises LeaseLost."""
         await self._news.wait()
         if self._lost is not None:
@@ -83,7 +85,9 @@ class Session:
 
     def renew(self, sent: float, grace: float = 0.0) -> None:
         self._sent_ms = max(self._sent_ms, int(sent * 1000))
-        held = Held.since(sent + grace, self.id, self.held.ttl_ms, is_direct=self.is_direct)
+        held = LeaseValidity.since(
+            sent + grace, self.id, self.held.ttl_ms, is_direct=self.is_direct
+        )
         if held.until_ms > self.held.until_ms:  # answers may overtake each other
             self.held = held
             self._news.set()

@@ -24,7 +24,7 @@ from raftd.api.limits import within
 from raftd.api.own_writes import OwnWrites
 from raftd.api.proposals import Proposals, refusal
 from raftd.node.node import Node
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, outcome, queries
 from raftd.state_machine.kv.commands import BaseCommand, Changed, Decided, Read, Txn
 from raftd.state_machine.kv.outcome import Outcome
@@ -61,7 +61,7 @@ class Store:
         A false comparison is not an error. Fails with Refused if the transaction would read or
         change too much. If it has changed something, its results can be lost: see Outcome."""
         applied = self.propose(txn, caller=caller, timeout=timeout)
-        done: Promise[Outcome] = Promise()
+        done: Future[Outcome] = Future()
         deadline = trio.current_time() + timeout
         applied.when_done(partial(self._read_what_it_has_read, caller, txn, deadline, done))
         return Answer(done, _itself)
@@ -131,7 +131,7 @@ class Store:
         self.own_writes.answered(result.revision)
         return result
 
-    def decided(self, applied: Promise[bytes], done: Promise[Any]) -> Decided | None:
+    def decided(self, applied: Future[bytes], done: Future[Any]) -> Decided | None:
         """Return the result of a proposed transaction. On an error, fail `done` and return None."""
         try:
             result = _result(applied.result())
@@ -147,8 +147,8 @@ class Store:
         caller: Caller,
         txn: Txn,
         deadline: float,
-        done: Promise[Outcome],
-        applied: Promise[bytes],
+        done: Future[Outcome],
+        applied: Future[bytes],
     ) -> None:
         """Fetch the values that a transaction has read, and complete `done`. The transaction's
         result does not contain them: see raftd.state_machine.kv.commands."""
@@ -209,7 +209,7 @@ class _Reading(msgspec.Struct, frozen=True):
     decided: Decided
     query: Past
     deadline: float
-    done: Promise[Outcome]
+    done: Future[Outcome]
 
     def begin(self) -> None:
         answer = self.node.read(
@@ -221,7 +221,7 @@ class _Reading(msgspec.Struct, frozen=True):
         answer.recipient = self.done.recipient
         answer.when_done(self._answered)
 
-    def _answered(self, answer: Promise[bytes]) -> None:
+    def _answered(self, answer: Future[bytes]) -> None:
         try:
             found: Pages = decode_answer(answer.result())
         except errors.CallFailed as error:

@@ -39,7 +39,7 @@ from raftd.errors import CallFailed, Code, Refused, Trimmed
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.crowd import Crowd, Signal
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, selecting
 from raftd.state_machine.kv.queries import Followed, Following, Keys, Latest, Queue, Scope, Touched
 
@@ -69,7 +69,7 @@ class Watches:
         self.reporting: dict[Watch, None] = {}
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()
-        self._pages: dict[tuple[Following, Encode], Promise[Page]] = {}
+        self._pages: dict[tuple[Following, Encode], Future[Page]] = {}
         self._encoding = trio.Lock()
         """Allows only one thread at a time to encode events."""
         self._is_looking = False

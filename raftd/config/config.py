@@ -23,7 +23,7 @@ from raftd.config.etcd import Etcd
 from raftd.config.join import Join
 from raftd.config.metrics import CHECKS as METRICS
 from raftd.config.metrics import Metrics
-from raftd.config.settings import Wrong, show
+from raftd.config.settings import InvalidSetting, show
 from raftd.wire import address
 
 ENTRY_OVERHEAD_BYTES = 4 << 10  # more than what is added to a command on its way to the log
@@ -221,7 +221,7 @@ class _Reading:
                 continue
             try:
                 values[key] = checks[key](value)
-            except Wrong as wrong:
+            except InvalidSetting as wrong:
                 self._problem(prefix + key, str(wrong))
                 values.pop(key, None)
         return values
@@ -307,7 +307,7 @@ class _Reading:
             try:
                 member = settings.name(key)
                 url = "" if value == "" and alone else settings.dialable_url(value)
-            except Wrong as wrong:
+            except InvalidSetting as wrong:
                 text = _unknown(key, {}) if key in settings.SETTINGS else str(wrong)
                 if isinstance(value, dict):
                     text = 'is a table; quote a name that contains a dot, as in "node.1" = ...'
@@ -363,7 +363,7 @@ class _Reading:
         if "socket" not in given:
             try:
                 values["socket"] = settings.socket_path(str(places.socket(name, system=system)))
-            except Wrong as wrong:
+            except InvalidSetting as wrong:
                 self._problem("socket", str(wrong))
             except OSError as error:
                 self._problem("socket", f"there is no default path ({error}); set one")

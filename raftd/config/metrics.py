@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raftd.config.settings import Check, Wrong, show
+from raftd.config.settings import Check, InvalidSetting, show
 from raftd.config.urls import Url, urls
 
 _EXAMPLE = 'use "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a list of these'
@@ -20,13 +20,15 @@ def _listen(value: object) -> tuple[Url, ...]:
     """Parse one address or a list of addresses. Raises Wrong."""
     given = [] if value == "" else value if isinstance(value, list) else [value]
     if not all(isinstance(each, str) for each in given):
-        raise Wrong(f"{show(value)} is not an address; {_EXAMPLE}")
+        raise InvalidSetting(f"{show(value)} is not an address; {_EXAMPLE}")
     try:
         found = urls([each if "://" in each else f"http://{each}" for each in map(str, given)])
-    except Wrong as error:
-        raise Wrong(f"{str(error).rpartition(';')[0]}; {_EXAMPLE}") from None
+    except InvalidSetting as error:
+        raise InvalidSetting(f"{str(error).rpartition(';')[0]}; {_EXAMPLE}") from None
     if any(url.is_encrypted for url in found):
-        raise Wrong("this port does not support TLS; use http://, or `raftctl metrics --file`")
+        raise InvalidSetting(
+            "this port does not support TLS; use http://, or `raftctl metrics --file`"
+        )
     return found
 
 

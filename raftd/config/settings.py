@@ -1,6 +1,7 @@
 """Validates individual settings. Each check takes a TOML value and returns the parsed value.
 
-A check raises `Wrong` for an invalid value. raftd.config.config checks combinations of settings.
+A check raises `InvalidSetting` for an invalid value. raftd.config.config checks combinations of
+settings.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ KiB, MiB, GiB = 1 << 10, 1 << 20, 1 << 30
 Check = Callable[[object], object]
 
 
-class Wrong(ValueError):
+class InvalidSetting(ValueError):
     """A value that is not allowed; the message says what is wrong and what to do."""
 
 
@@ -42,9 +43,13 @@ def show(value: object) -> str:
 def _integer(low: int, high: int) -> Callable[[object], int]:
     def check(value: object) -> int:
         if type(value) is not int:  # a bool is an int to isinstance
-            raise Wrong(f"{show(value)} is not an integer; use a number from {low} to {high}")
+            raise InvalidSetting(
+                f"{show(value)} is not an integer; use a number from {low} to {high}"
+            )
         if not low <= value <= high:
-            raise Wrong(f"{show(value)} is out of range; use a number from {low} to {high}")
+            raise InvalidSetting(
+                f"{show(value)} is out of range; use a number from {low} to {high}"
+            )
         return value
 
     return check
@@ -61,11 +66,11 @@ def _quantity(
         try:
             number = round(read(value), 6)
         except ValueError as error:
-            raise Wrong(str(error)) from None
+            raise InvalidSetting(str(error)) from None
         if not low <= number <= high:
-            raise Wrong(f"{show(value)} is out of range; use {low} to {high} {unit}")
+            raise InvalidSetting(f"{show(value)} is out of range; use {low} to {high} {unit}")
         if number != int(number):
-            raise Wrong(f"{show(value)} is {number:g} {unit}; use a whole number")
+            raise InvalidSetting(f"{show(value)} is {number:g} {unit}; use a whole number")
         return int(number)
 
     return check
@@ -84,30 +89,30 @@ def _duration(low: int, high: int, unit: str = "ms") -> Callable[[object], int]:
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise Wrong(f"{show(value)} is not a string; put it in quotes")
+        raise InvalidSetting(f"{show(value)} is not a string; put it in quotes")
     if not value.isprintable():
         first = character(next(char for char in value if not char.isprintable()))
-        raise Wrong(f"{show(value)} contains unprintable characters; remove them: {first}")
+        raise InvalidSetting(f"{show(value)} contains unprintable characters; remove them: {first}")
     return value
 
 
 def _truth(value: object) -> bool:
     if not isinstance(value, bool):
-        raise Wrong(f"{show(value)} is not a boolean; use true or false, without quotes")
+        raise InvalidSetting(f"{show(value)} is not a boolean; use true or false, without quotes")
     return value
 
 
 def name(value: object) -> str:
     text = _text(value)
     if not _NAME.fullmatch(text) or text in {".", ".."}:
-        raise Wrong(f"{show(text)} is not a valid name; use 1 to 63 of A-Z a-z 0-9 . _ -")
+        raise InvalidSetting(f"{show(text)} is not a valid name; use 1 to 63 of A-Z a-z 0-9 . _ -")
     return text
 
 
 def _label(value: object) -> str:
     label = _text(value)
     if len(label) > 255:
-        raise Wrong(f"is too long ({len(label)} characters); use at most 255")
+        raise InvalidSetting(f"is too long ({len(label)} characters); use at most 255")
     return label
 
 
@@ -116,13 +121,15 @@ def _join(value: object) -> Join | None:
     try:
         return parse_join(text) if text else None
     except ValueError as error:
-        raise Wrong(f"{error}; use the unchanged output of `raftctl members add`") from None
+        raise InvalidSetting(
+            f"{error}; use the unchanged output of `raftctl members add`"
+        ) from None
 
 
 def _path(value: object) -> Path:
     path = _text(value)
     if not path.startswith("/"):
-        raise Wrong(f"{show(path)} is not an absolute path; begin it with /")
+        raise InvalidSetting(f"{show(path)} is not an absolute path; begin it with /")
     return Path(os.path.normpath(path))
 
 
@@ -134,7 +141,7 @@ def socket_path(value: object) -> Path:
     path = _path(value)
     size = len(os.fsencode(path))
     if size > MAX_SOCKET_PATH_BYTES:
-        raise Wrong(
+        raise InvalidSetting(
             f"{show(str(path))} has {size} bytes, but the limit for a socket path is "
             f"{MAX_SOCKET_PATH_BYTES}; choose a shorter one"
         )
@@ -146,14 +153,16 @@ def _group(value: object) -> str | None:
     try:
         return grp.getgrnam(group).gr_name if group else None
     except KeyError:
-        raise Wrong(f"the group {show(group)} does not exist; create it or use another") from None
+        raise InvalidSetting(
+            f"the group {show(group)} does not exist; create it or use another"
+        ) from None
 
 
 def _log(value: object) -> str:
     try:
         levels.parse(_text(value))
     except levels.LogSpecError as error:
-        raise Wrong(str(error)) from None
+        raise InvalidSetting(str(error)) from None
     return _text(value)
 
 
@@ -161,22 +170,24 @@ def _url(value: object) -> str:
     try:
         return str(address.parse(_text(value)))
     except address.AddressError as error:
-        raise Wrong(f"{show(value)}: {error}") from None
+        raise InvalidSetting(f"{show(value)}: {error}") from None
 
 
 def dialable_url(value: object) -> str:
     url = _url(value)
     if address.parse(url).is_wildcard:
-        raise Wrong(f"{url} is a wildcard address; use the address at which peers reach this node")
+        raise InvalidSetting(
+            f"{url} is a wildcard address; use the address at which peers reach this node"
+        )
     return url
 
 
 def _range(value: object) -> tuple[int, int]:
     if not isinstance(value, list) or len(value) != 2:
-        raise Wrong(f"{show(value)} is not a range; use two integers, as in [1000, 2000]")
+        raise InvalidSetting(f"{show(value)} is not a range; use two integers, as in [1000, 2000]")
     low, high = (_duration(10, 600_000)(end) for end in value)
     if low >= high:
-        raise Wrong(f"[{low}, {high}] is not a range; put the smaller number first")
+        raise InvalidSetting(f"[{low}, {high}] is not a range; put the smaller number first")
     return low, high
 
 

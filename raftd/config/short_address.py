@@ -26,5 +26,5 @@ def split(place: str) -> tuple[str, int | None]:
     if not colon or rest.endswith("]"):
         return rest, None
     if not (port.isascii() and port.isdigit() and len(port) <= 5):
-        raise settings.Wrong("the port is not a number from 1 to 65535")
+        raise settings.InvalidSetting("the port is not a number from 1 to 65535")
     return host, int(port)

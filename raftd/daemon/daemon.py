@@ -65,7 +65,7 @@ def run(config: Config) -> int:
     clean = False
     try:
         process.refuse_to_take_over(config)
-        config = process.within_files(config)
+        config = process.fit_to_file_limit(config)
         ports.etcd(config)
         ports.metrics(config)
         config, keys = own_keys.load(config)

@@ -21,7 +21,7 @@ def prepare(path: Path, name: str) -> None:
     """Refuse a state or snapshot of an unknown format before anything changes, and migrate what an
     earlier release has left. Raises NotSupported, Diverged, and what `Disk.open` does."""
     with (
-        storage_errors("open", path, full_passes=True),
+        storage_errors("open", path, raise_disk_full=True),
         closing(Directory(REAL_FILES, path)) as directory,
     ):
         document = directory.load(name)

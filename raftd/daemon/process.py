@@ -62,7 +62,7 @@ def settle_memory() -> None:
     ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
-def within_files(config: Config) -> Config:
+def fit_to_file_limit(config: Config) -> Config:
     """Lower the connection limits if the process cannot open enough files for them. The log must
     always be able to open a file."""
     remote = config.etcd.connections if config.etcd.listen else 0

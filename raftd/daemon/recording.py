@@ -13,10 +13,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from raftd.daemon.fatal import cause_of
-from raftd.node.events.event import MAX_EVENTS, Event
+from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import EventFile, Numbered
 from raftd.node.node import Node
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 
 log = logging.getLogger("raftd.storage")
@@ -58,7 +58,7 @@ class Recording:
         with suppress(OSError):
             self._file.write(self._unsaved)
 
-    def _add(self, event: Event) -> None:
+    def _add(self, event: RecordedEvent) -> None:
         self._unsaved.append((self._next, event))
         self._next += 1
         self._write()
@@ -68,7 +68,7 @@ class Recording:
             return
         self._is_writing, end = True, self._next
 
-        def written(result: Promise[None]) -> None:
+        def written(result: Future[None]) -> None:
             self._is_writing = False
             if result.error is not None:
                 self._warn(result.error)  # the next event tries again

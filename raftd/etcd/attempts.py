@@ -1,4 +1,4 @@
-"""`Attempts` verifies passwords in a thread, one at a time, and rate-limits failed logins.
+"""`LoginLimiter` verifies passwords in a thread, one at a time, and rate-limits failed logins.
 
 The limit applies to each pair of asker and user name, so nobody can use up another client's
 attempts. Askers take turns. All strangers (unauthenticated clients) share one turn, and their wrong
@@ -26,28 +26,28 @@ FAILURES, FORGOTTEN_AFTER = 10, 3.0
 """An asker may fail FAILURES times in a row for one name, then once per FORGOTTEN_AFTER seconds."""
 
 
-class Asker(NamedTuple):
+class LoginSource(NamedTuple):
     """The source of a login attempt: an authenticated `client`, or a stranger in `network`."""
 
     client: str = ""
     network: str = ""
 
     @classmethod
-    def stranger(cls, host: str) -> Asker:
+    def stranger(cls, host: str) -> LoginSource:
         """Identify a stranger by its address, or by its /64, which one IPv6 host can fully own."""
         if ":" in host:
             host = str(ipaddress.IPv6Network((host.partition("%")[0], 64), strict=False))
         return cls(network=host)
 
 
-class Attempts:
+class LoginLimiter:
     """The failed logins that this node has seen, and the queue for password checks."""
 
     def __init__(self) -> None:
-        self._forgotten_at: dict[tuple[Asker, str], float] = {}
+        self._forgotten_at: dict[tuple[LoginSource, str], float] = {}
         """A leaky bucket for each asker and user name: the trio time at which all its failures are
         forgotten. Each failure adds FORGOTTEN_AFTER seconds."""
-        self._turns: WeakValueDictionary[Asker, trio.Lock] = WeakValueDictionary()
+        self._turns: WeakValueDictionary[LoginSource, trio.Lock] = WeakValueDictionary()
         """One lock per asker, so that each asker has at most one check in the shared queue."""
         self._strangers = trio.Lock()
         self._strangers_resume = 0.0
@@ -63,7 +63,9 @@ class Attempts:
             self._warned_at = trio.current_time()
             log.warning("%s", failure)
 
-    async def check(self, asker: Asker, name: str, verify: Callable[[], Awaitable[bool]]) -> bool:
+    async def check(
+        self, asker: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
+    ) -> bool:
         """Run `verify` in turn and return its result. Raises Failure after too many failures."""
         turn = self._turns.setdefault(asker, trio.Lock())
         async with turn:
@@ -76,7 +78,9 @@ class Attempts:
                 await trio.sleep_until(self._strangers_resume)
                 return await self._verify(asker, name, verify)
 
-    async def _verify(self, asker: Asker, name: str, verify: Callable[[], Awaitable[bool]]) -> bool:
+    async def _verify(
+        self, asker: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
+    ) -> bool:
         async with self._thread:
             began = trio.current_time()
             with trio.CancelScope(shield=True):  # a failure counts even if the asker disconnects
@@ -85,7 +89,7 @@ class Attempts:
                 self._count_failure(asker, name, began)
         return is_right
 
-    def _count_failure(self, asker: Asker, name: str, began: float) -> None:
+    def _count_failure(self, asker: LoginSource, name: str, began: float) -> None:
         now = trio.current_time()
         self._forgotten_at = {key: at for key, at in self._forgotten_at.items() if at > now}
         self._forgotten_at[asker, name] = (

@@ -13,7 +13,7 @@ from raftd.api.logins import Login
 from raftd.api.recent_logins import Source
 from raftd.errors import Busy, CallFailed
 from raftd.etcd import status
-from raftd.etcd.attempts import Asker
+from raftd.etcd.attempts import LoginSource
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
@@ -34,7 +34,7 @@ async def authenticate(call: Call, request: Message) -> Message:
         if not (client.password or port.admission.has_passwords):
             raise Failure(status.WRONG_PASSWORD)
         login = Login(name, client.stamp, 0)
-        source = Source(Asker.stranger(connection.client.host).network, name, client.stamp)
+        source = Source(LoginSource.stranger(connection.client.host).network, name, client.stamp)
         async with logins.recent.after_first_check(source, asker):
             verified = logins.recent.find(source, request.password)
             if verified is None:
@@ -49,7 +49,7 @@ async def authenticate(call: Call, request: Message) -> Message:
 
 
 async def _check(
-    call: Call, asker: Asker, deadline: float, name: str, password: str, hashed: str
+    call: Call, asker: LoginSource, deadline: float, name: str, password: str, hashed: str
 ) -> None:
     """Check a password with bcrypt. Raises Failure if it is wrong, or cannot be checked in time."""
     port, host = call.port, call.exchange.connection.client.host

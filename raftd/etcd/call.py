@@ -26,7 +26,7 @@ from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
 from raftd.http.output import Pieces
 from raftd.scheduler.crowd import Signal
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 
 if TYPE_CHECKING:
     from raftd.etcd.port import Port
@@ -210,11 +210,11 @@ class Call(ABC):
         """Call `then` with the answer's value once it is available. `then` must send the reply."""
         self.exchange.retain()
         if self.on_done is None:  # a call that holds up others at the gate must not wait for room
-            answer.promise.recipient = self.exchange
-        answer.promise.when_done(partial(self._answered, answer.decode, then))
+            answer.future.recipient = self.exchange
+        answer.future.when_done(partial(self._answered, answer.decode, then))
 
     def _answered(
-        self, decode: Callable[[Any], T], then: Callable[[Call, T], object], done: Promise[Any]
+        self, decode: Callable[[Any], T], then: Callable[[Call, T], object], done: Future[Any]
     ) -> None:
         try:
             if not self.exchange.is_gone:

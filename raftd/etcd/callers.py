@@ -21,7 +21,7 @@ from raftd.api.logins import Login, is_token
 from raftd.errors import CallFailed
 from raftd.etcd import status
 from raftd.etcd.admission import Admission
-from raftd.etcd.attempts import Asker
+from raftd.etcd.attempts import LoginSource
 from raftd.etcd.call import MAX_STREAMED_BYTES, Call
 from raftd.etcd.messages import pb
 from raftd.etcd.status import Failure, Grpc, Status
@@ -136,20 +136,20 @@ class Callers:
         login = self._connections.get(connection)
         return login if login is not None and self._admission.accepts(login) else None
 
-    async def asker_of(self, call: Call) -> Asker:
+    async def asker_of(self, call: Call) -> LoginSource:
         """Identify the source of a login attempt, for rate limiting.
 
         etcd's client library logs in for each stream, and sends its previous token when it does."""
         connection, token = call.exchange.connection, _token_of(call)
         if connection.client.certificate and self._admission.has_rights(connection.client):
-            return Asker(connection.client.name)
+            return LoginSource(connection.client.name)
         login = self._logged_in(connection)
         if login is None and is_token(token):
             login = await self._logins.find(token, stale=True, timeout=call.timeout)
         if login is None or not self._admission.accepts(login):
-            return Asker.stranger(connection.client.host)
+            return LoginSource.stranger(connection.client.host)
         self.recognize(connection, login)
-        return Asker(login.client)
+        return LoginSource(login.client)
 
     def _limit(self, call: Call) -> None:
         exchange = call.exchange
@@ -191,11 +191,11 @@ def _token_of(call: Call) -> bytes:
     return own or forwarded or authorization.removeprefix(b"Bearer ")
 
 
-def _if_small(call: Call, go_on: Callable[[], object]) -> None:
+def _if_small(call: Call, proceed: Callable[[], object]) -> None:
     if len(call.exchange.body) > MAX_STREAMED_BYTES:
         call.end(status.TOO_LARGE)
     else:
-        go_on()
+        proceed()
 
 
 def _refuse(call: Call, why: Status) -> None:

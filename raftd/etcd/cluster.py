@@ -8,7 +8,7 @@ from contextlib import suppress
 import msgspec
 
 from raftd.api.endpoints import Endpoint
-from raftd.config.settings import Wrong
+from raftd.config.settings import InvalidSetting
 from raftd.config.urls import Url, parse_url
 from raftd.etcd import status
 from raftd.etcd.call import Call
@@ -66,7 +66,7 @@ def _reachable(member: Endpoint, client: Client, *, is_own: bool) -> list[Url]:
 
 def _parsed(urls: Sequence[str]) -> Iterator[Url]:
     for url in urls:
-        with suppress(Wrong):  # an administrator can write anything into the key
+        with suppress(InvalidSetting):  # an administrator can write anything into the key
             yield parse_url(url)
 
 

@@ -13,7 +13,7 @@ from itertools import islice
 
 import trio
 
-from raftd.api.sessions import Held
+from raftd.api.sessions import LeaseValidity
 from raftd.errors import Busy, NoQuorum
 from raftd.etcd import status
 from raftd.etcd.call import Call
@@ -75,7 +75,7 @@ async def _renew(call: Call, ids: list[int]) -> dict[int, int]:
 
     A renewal that leaves less than one second is repeated."""
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
-    alive: dict[int, Held] = {}
+    alive: dict[int, LeaseValidity] = {}
     ttls: dict[int, int] = {}
     due = {lease for lease in ids if lease > 0}
     while due:
@@ -87,7 +87,9 @@ async def _renew(call: Call, ids: list[int]) -> dict[int, int]:
             raise Failure(
                 status.TIMED_OUT if call.api.endpoints.leader else status.NO_LEADER
             ) from None
-        alive = {id_: held for id_, held in (alive | renewed).items() if isinstance(held, Held)}
+        alive = {
+            id_: held for id_, held in (alive | renewed).items() if isinstance(held, LeaseValidity)
+        }
         ttls = {lease: leases.seconds_left(held) for lease, held in alive.items()}
         due = {lease for lease, ttl in ttls.items() if ttl < 1}
     return ttls

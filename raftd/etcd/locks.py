@@ -148,7 +148,7 @@ async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | Non
     except trio.Cancelled:
         # A client that has to retry on another node keeps its place in the queue.
         if not (call.port.is_stopping or call.is_sent_away):
-            queued.promise.when_done(lambda _: _leave(call, name, queued))
+            queued.future.when_done(lambda _: _leave(call, name, queued))
         raise
     except CallFailed as error:
         if error.code in {Code.NO_SUCH_LEASE, Code.LEASE_CLOSED}:
@@ -190,7 +190,7 @@ def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
     A winning key stays, because another node may already have told the client that it won. The
     result is not awaited: at worst, the key is deleted when its lease ends."""
     with suppress(CallFailed):
-        (own,) = items_of(queued.decode(queued.promise.result()))
+        (own,) = items_of(queued.decode(queued.future.result()))
         has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
         exists = Condition(own.key, b"", "created", "=", own.created)
         leave = Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),))

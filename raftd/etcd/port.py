@@ -15,7 +15,7 @@ from raftd.api.limits import Limits
 from raftd.config.etcd import Etcd
 from raftd.etcd import kv, methods, status
 from raftd.etcd.admission import Admission
-from raftd.etcd.attempts import Attempts
+from raftd.etcd.attempts import LoginLimiter
 from raftd.etcd.call import Call
 from raftd.etcd.callers import Callers
 from raftd.etcd.gate import Gate
@@ -62,7 +62,7 @@ class Port:
         self._settings = settings
         self.admission = Admission(api, self.listener, settings, data_dir)
         self.callers = Callers(api, self.admission, self.listener)
-        self.attempts = Attempts()
+        self.attempts = LoginLimiter()
         self._lasting: set[Call] = set()
         """Streams and lock waiters, which have no time limit. See `lasting`."""
         ids = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
@@ -83,7 +83,7 @@ class Port:
             log.info("serving etcd's API at %s", ", ".join(map(str, self._settings.listen)))
             task_status.started()
             try:
-                await self._end_hopeless_calls()
+                await self._end_unservable_calls()
             finally:
                 self.is_stopping = True
                 for call in self._lasting:
@@ -158,7 +158,7 @@ class Port:
         finally:
             self._lasting.remove(call)
 
-    async def _end_hopeless_calls(self) -> None:
+    async def _end_unservable_calls(self) -> None:
         endpoints, leaderless = self.api.endpoints, 0
         while True:
             await trio.sleep(endpoints.election_timeout)

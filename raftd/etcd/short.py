@@ -17,7 +17,7 @@ from raftd.etcd import responses
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.operations import assign_of, condition_of
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Changed, Select, Transaction
 from raftd.state_machine.kv.intervals import HIDDEN
 from raftd.state_machine.kv.queries import Rows, Transacted
@@ -75,10 +75,10 @@ class ShortPath:
             keys = tuple([key for _, key in gets])
             answer = self._intervals.get_several(keys, caller=caller, timeout=ticks * _TICK)
             began = self._port.scheduler.now
-            answer.promise.when_done(partial(self._answered, gets, began, answer.decode))
+            answer.future.when_done(partial(self._answered, gets, began, answer.decode))
 
     def _answered(
-        self, gets: _Gets, began: float, decode: Callable[[bytes], Rows], done: Promise[bytes]
+        self, gets: _Gets, began: float, decode: Callable[[bytes], Rows], done: Future[bytes]
     ) -> None:
         try:
             self._reply_rows(gets, decode(done.result()), began)

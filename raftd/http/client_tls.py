@@ -9,7 +9,7 @@ from raftd.config import revocation, x509
 from raftd.config.credentials import Credentials
 from raftd.http.tls import name_in
 from raftd.transport.errors import WrongCertificate
-from raftd.transport.tls import Session, Tls, verified_chain
+from raftd.transport.tls import Tls, TlsSession, verified_chain
 from raftd.transport.trust import Certified, Trust
 
 _UNKNOWN = {2, 18, 19, 20, 21}
@@ -53,7 +53,7 @@ class ClientTls(Tls):
                 why = self._withdrawn(chain[0])
             else:
                 name = name_in(details[0])
-                session = Session(self.own, chain, Certified(name))
+                session = TlsSession(self.own, chain, Certified(name))
                 why = self._objection(session) or self._untimely(chain)
         except (WrongCertificate, ValueError) as error:
             name, why = "", str(error)

@@ -34,7 +34,7 @@ NO_MEMORY = "the memory limit for clients of this port is reached; try again lat
 
 
 class Exchange(ABC):
-    """A request and its response. Implements `Recipient` (raftd.scheduler.promise).
+    """A request and its response. Implements `Recipient` (raftd.scheduler.future).
 
     `held` is the number of bytes that have already been taken from the budget for it."""
 

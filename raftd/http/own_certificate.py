@@ -86,7 +86,7 @@ class OwnCertificate:
         place = self._path.absolute().with_suffix(".new")
         shutil.rmtree(place, ignore_errors=True)
         try:
-            with storage_errors("write", place, full_passes=True):
+            with storage_errors("write", place, raise_disk_full=True):
                 place.mkdir(0o700)
                 yield place
         finally:

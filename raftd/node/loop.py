@@ -29,7 +29,9 @@ from raftd.storage.disk import DirectoryDamaged
 
 log = logging.getLogger("raftd.raft")
 
-FORGOTTEN = "one of the two nodes is running on an old copy of its data: see OLD COPIES in raftd(8)"
+OLD_COPY_HINT = (
+    "one of the two nodes is running on an old copy of its data: see OLD COPIES in raftd(8)"
+)
 _LEVELS = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
@@ -142,7 +144,7 @@ class Loop:
         """Notify the components and tasks that wait for a change of role or for progress."""
         state = self._state
         if state.contradiction is not None:
-            self._core.health.distrust_state(f"{state.contradiction}; {FORGOTTEN}")
+            self._core.health.distrust_state(f"{state.contradiction}; {OLD_COPY_HINT}")
         view = (
             state.role,
             state.leader,

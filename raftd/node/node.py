@@ -56,7 +56,7 @@ from raftd.node.peers.contacts import Contacts
 from raftd.node.peers.exchange import Exchange
 from raftd.node.peers.network import Network
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.answers import Answers
+from raftd.node.requests.dispatch import Dispatcher
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.lanes import CLIENT, Floor, Reader
 from raftd.node.requests.leases import Leases
@@ -69,7 +69,7 @@ from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
 from raftd.raft.state import LEADER, Role
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.state_hash import context_of
 from raftd.state_machine.state_machine import StateMachine
@@ -165,7 +165,7 @@ class Node:
         self._trimming = Trimming(core, self.reads, self.writes)
 
         forwarding = Forwarding(core, self.applier)
-        answers = Answers(
+        answers = Dispatcher(
             forwarding,
             self.reads,
             self.leases,
@@ -250,10 +250,10 @@ class Node:
 
     # ---- clients
 
-    def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
+    def propose(self, body: bytes, *, uid: int, timeout: float) -> Future[bytes]:
         """Apply a command on every node. Returns the state machine's result."""
         if (refusal := self._refusal()) is not None:
-            return Promise.failed(refusal)
+            return Future.failed(refusal)
         return self.writes.propose(body, uid=uid, timeout=timeout)
 
     def read(
@@ -264,10 +264,10 @@ class Node:
         timeout: float,
         reader: Reader = CLIENT,
         floor: Floor | None = None,
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         """Query the state machine. The result is linearizable unless `stale` is set."""
         if (refusal := self._refusal(stale=stale)) is not None:
-            return Promise.failed(refusal)
+            return Future.failed(refusal)
         return self.reads.read(query, stale=stale, timeout=timeout, reader=reader, floor=floor)
 
     def hurry(self) -> None:

@@ -20,7 +20,7 @@ from raftd.node.health import STALLED
 from raftd.raft.log import Entry
 from raftd.raft.state import HardState
 from raftd.raft.update import Update
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.storage.disk import DiskFull
 
@@ -63,7 +63,7 @@ class Saver:
         else:
             self._write(hard_state, entries).when_done(partial(self._written, batch))
 
-    def _write(self, hard_state: HardState | None, entries: list[Entry]) -> Promise[None]:
+    def _write(self, hard_state: HardState | None, entries: list[Entry]) -> Future[None]:
         now = self._health.save_began = trio.current_time()
         self._stall = self._scheduler.at(now + self._health.stall_limit, self._stalled)
         return self._scheduler.in_thread(self._disk.save, hard_state, entries)
@@ -71,7 +71,7 @@ class Saver:
     def _stalled(self) -> None:
         self._health.set_log_problem(STALLED, "disk-slow")
 
-    def _written(self, batch: Batch, written: Promise[None]) -> None:
+    def _written(self, batch: Batch, written: Future[None]) -> None:
         self._write_ended()
         try:
             written.result()  # any error other than a full disk terminates the node

@@ -19,7 +19,7 @@ from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import replay, state_hash
 from raftd.state_machine.kv import describe
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
 
 DIRECTORY = click.argument(
@@ -68,7 +68,7 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
             say.fail(str(fault), ExitStatus.DAMAGED)
 
 
-def _show(stopped: Stopped, found: Survey, loaded: Found | None) -> None:
+def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> None:
     pairs = [("Directory", str(stopped.path)), *_identity_rows(found)]
     if loaded is not None:
         pairs += _log_rows(stopped, loaded)
@@ -120,7 +120,7 @@ def _identity_rows(found: Survey) -> list[tuple[str, str]]:
     return pairs
 
 
-def _log_rows(stopped: Stopped, loaded: Found) -> list[tuple[str, str]]:
+def _log_rows(stopped: Stopped, loaded: DirectoryContents) -> list[tuple[str, str]]:
     members = loaded.snapshot.configuration
     if loaded.recovery.log.configurations and loaded.recovery.restart_at is None:
         members = loaded.recovery.log.configurations[-1][1]
@@ -150,7 +150,7 @@ def _segment_row(each: SegmentFound) -> list[str]:
 
 
 def _show_entries(
-    stopped: Stopped, found: Survey, loaded: Found | None, first: int, last: int
+    stopped: Stopped, found: Survey, loaded: DirectoryContents | None, first: int, last: int
 ) -> None:
     """Print the entries from `first` to `last` in the order in which they were written.
 
@@ -207,7 +207,7 @@ def _user(uid: int) -> str:
         return str(uid)
 
 
-def _json(found: Survey, loaded: Found | None, fault: Exception | None) -> str:
+def _json(found: Survey, loaded: DirectoryContents | None, fault: Exception | None) -> str:
     document = found.document
     value: dict[str, Any] = {
         "whole": loaded is not None,

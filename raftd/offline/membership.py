@@ -6,17 +6,17 @@ from raftd.node.keys.keyring import KeyStore
 from raftd.offline.stopped import Stopped
 from raftd.raft.configuration import Configuration
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 
 
-def newest(loaded: Found) -> Configuration:
+def newest(loaded: DirectoryContents) -> Configuration:
     found = loaded.recovery.log.configurations
     if found and loaded.recovery.restart_at is None:
         return found[-1][1]
     return loaded.snapshot.configuration
 
 
-def demand_key(stopped: Stopped, loaded: Found) -> None:
+def demand_key(stopped: Stopped, loaded: DirectoryContents) -> None:
     """Raise DirectoryMismatch if the node has lost its key, which no repair can restore."""
     store, members = KeyStore(stopped.path, stopped.files), newest(loaded)
     try:

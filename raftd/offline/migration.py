@@ -32,7 +32,7 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.storage import backup
 from raftd.storage.errors import storage_errors
 from raftd.storage.files import PRIVATE, REAL_FILES
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 
 log = logging.getLogger("raftd.storage")
 
@@ -45,7 +45,7 @@ def migrate(path: Path) -> None:
     """Migrate the directory. Raises NotSupported, Diverged, and the errors of `Disk.open`."""
     with (
         Stopped(REAL_FILES, path, offline.last_applied) as stopped,
-        storage_errors("migrate", path, full_passes=True),
+        storage_errors("migrate", path, raise_disk_full=True),
     ):
         found = stopped.load()
         with stopped.log(found) as entries:
@@ -53,7 +53,7 @@ def migrate(path: Path) -> None:
 
 
 class _Migration:
-    def __init__(self, stopped: Stopped, found: Found, read: Read) -> None:
+    def __init__(self, stopped: Stopped, found: DirectoryContents, read: Read) -> None:
         self._stopped = stopped
         self._found = found
         self._read = read

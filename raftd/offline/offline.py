@@ -22,7 +22,7 @@ from raftd.setup import failures
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
-from raftd.storage.backup import NoBackup
+from raftd.storage.backup import InvalidBackup
 from raftd.storage.disk import DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.errors import EXIT_STATUSES
 
@@ -65,7 +65,7 @@ def become_owner_of(directory: Path) -> None:
 
 
 _STATUSES = EXIT_STATUSES | dict.fromkeys(
-    (Irreparable, NoBackup, Diverged, NotSupported), ExitStatus.DAMAGED
+    (Irreparable, InvalidBackup, Diverged, NotSupported), ExitStatus.DAMAGED
 )
 
 
@@ -75,7 +75,7 @@ def exit_statuses() -> Iterator[None]:
     with failures.exit_statuses():
         try:
             yield
-        except (StorageError, NoBackup, Diverged, NotSupported) as error:
+        except (StorageError, InvalidBackup, Diverged, NotSupported) as error:
             say.fail(str(error), _STATUSES.get(type(error), ExitStatus.FAILED))
 
 

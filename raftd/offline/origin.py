@@ -21,7 +21,7 @@ from raftd.state_machine.first_release import entries as first_release
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.replay import BATCH_BYTES, Read
 from raftd.state_machine.state_machine import decode_command
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
 
 
@@ -66,7 +66,7 @@ class _Log(msgspec.Struct):
     """The last entry of the second release that precedes the entry `old`."""
 
 
-def examine(found: Found, read: Read) -> Origin:
+def examine(found: DirectoryContents, read: Read) -> Origin:
     """Determine which release wrote the data, and which commands were skipped. This changes
     nothing. Raises NotSupported, and whatever `read` raises."""
     path, tables = found.directory.path, KeyValueTables()
@@ -89,7 +89,7 @@ def examine(found: Found, read: Read) -> Origin:
     return Origin(applied, bool(log.old))
 
 
-def _scan(found: Found, read: Read, *, whole: bool) -> _Log:
+def _scan(found: DirectoryContents, read: Read, *, whole: bool) -> _Log:
     """Find the last entries of each release. Unless `whole` is set, stop early if the log begins
     with an entry of the second release."""
     log = _Log()
@@ -106,7 +106,7 @@ def _scan(found: Found, read: Read, *, whole: bool) -> _Log:
     return log
 
 
-def _entries(found: Found, read: Read) -> Iterator[Entry]:
+def _entries(found: DirectoryContents, read: Read) -> Iterator[Entry]:
     first = found.first_index
     while first <= found.last_index:
         entries = read(first, found.last_index, BATCH_BYTES)

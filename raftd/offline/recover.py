@@ -32,7 +32,7 @@ from raftd.storage import backup
 from raftd.storage.backup import Backup
 from raftd.storage.disk import DirectoryMismatch
 from raftd.storage.files import REAL_FILES
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
 
 
@@ -127,7 +127,7 @@ def _created(file: Path | None) -> Iterator[BinaryIO | None]:
         raise
 
 
-def _plan(stopped: Stopped, loaded: Found) -> Plan:
+def _plan(stopped: Stopped, loaded: DirectoryContents) -> Plan:
     last_time_ms = None
     if loaded.first_index <= loaded.last_index:
         with stopped.log(loaded) as log:
@@ -183,7 +183,7 @@ def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     return rows
 
 
-def _recover(stopped: Stopped, loaded: Found, plan: Plan) -> dict[str, str]:
+def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[str, str]:
     """Create the new data directory in DIR/recovered, leaving the old data unchanged. Return a join
     token for each other member, if the members have their own keys."""
     members = membership.newest(loaded)
@@ -256,7 +256,7 @@ def _name_for_old_data(directory: Path) -> str:
     return f"{name}-{len(olds) + 1}" if name in olds else name
 
 
-def _write_state(stopped: Stopped, loaded: Found, path: Path) -> None:
+def _write_state(stopped: Stopped, loaded: DirectoryContents, path: Path) -> None:
     """Write the state after the last entry of the log to the new file `path`."""
     machine = SqliteState(stopped.path / "state", durable=False)
     with closing(machine), stopped.log(loaded) as log:
@@ -273,7 +273,7 @@ def _write_state(stopped: Stopped, loaded: Found, path: Path) -> None:
         machine.snapshot(path)
 
 
-def _write_backup(stopped: Stopped, loaded: Found, plan: Plan, file: BinaryIO) -> None:
+def _write_backup(stopped: Stopped, loaded: DirectoryContents, plan: Plan, file: BinaryIO) -> None:
     about = Backup(
         plan.cluster_id.hex(),
         plan.last_index,

@@ -36,7 +36,7 @@ from raftd.storage.errors import (
     storage_errors,
 )
 from raftd.storage.files import naming
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 from raftd.storage.segment import SECTOR
 
 STATE = "state"
@@ -220,7 +220,7 @@ def _last_known(found: Survey) -> int:
     return max([0 if closed is None else closed.last_index, *last])
 
 
-def _torn(loaded: Found) -> tuple[Cut, ...]:
+def _torn(loaded: DirectoryContents) -> tuple[Cut, ...]:
     """Return the step that removes a torn write at the end of the log, if there is one."""
     if not loaded.recovery.torn:
         return ()
@@ -238,7 +238,7 @@ def carry_out(stopped: Stopped, plan: Plan, aside: Path) -> None:
     Raises DiskFull, StorageFailed.
     """
     files = stopped.files
-    with storage_errors("write", aside, full_passes=True):
+    with storage_errors("write", aside, raise_disk_full=True):
         files.mkdir(aside)
         for step in plan.steps:
             if isinstance(step, Cut):

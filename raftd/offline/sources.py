@@ -17,7 +17,7 @@ from raftd.state_machine.errors import Damaged
 from raftd.state_machine.kv import leases
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage import backup
-from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.backup import Backup, InvalidBackup
 from raftd.storage.files import REAL_FILES, naming
 
 
@@ -39,7 +39,7 @@ def open_source(
     Raises NoBackup or OSError, and exits if the options do not fit the format."""
     from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
 
-    if not bbolt.begins_like_one(file):
+    if not bbolt.is_bbolt_file(file):
         source = BackupSource(file)
         if keep_leases:
             say.fail(
@@ -90,9 +90,11 @@ class BackupSource:
         try:
             index = copies.verify(path, KeyValueTables(), Path(source.name))
         except Damaged as error:
-            raise NoBackup(f"{source.name}: the data in the backup is unusable: {error}") from error
+            raise InvalidBackup(
+                f"{source.name}: the data in the backup is unusable: {error}"
+            ) from error
         if index != about.last_included_index:
-            raise NoBackup(
+            raise InvalidBackup(
                 f"{source.name}: the backup contains the state up to entry {index}, but its"
                 f" metadata says {about.last_included_index}"
             )

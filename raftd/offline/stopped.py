@@ -22,7 +22,7 @@ from raftd.storage.directory import Directory, Identity, NodeDocument, new_node_
 from raftd.storage.errors import DirectoryMismatch, storage_errors
 from raftd.storage.files import Files
 from raftd.storage.hard_state import HardStateFile
-from raftd.storage.opening import Found, look
+from raftd.storage.opening import DirectoryContents, look
 from raftd.storage.snapshots import Snapshots
 from raftd.storage.wal import Wal
 
@@ -46,7 +46,7 @@ class Stopped:
         with storage_errors("open", path):
             self.directory = Directory(files, path, make=False)
 
-    def load(self, files: Files | None = None, *, any_end: bool = False) -> Found:
+    def load(self, files: Files | None = None, *, any_end: bool = False) -> DirectoryContents:
         """Read and check everything in the directory.
 
         `files` can be another view of the same directory, such as an `Overlay`. With `any_end`, the
@@ -71,7 +71,7 @@ class Stopped:
             return found
 
     @contextmanager
-    def log(self, found: Found) -> Iterator[Log]:
+    def log(self, found: DirectoryContents) -> Iterator[Log]:
         """Open the directory's log. `found` is the result of `load`."""
         with storage_errors("read", self.path):
             wal = Wal(self.files, found.recovery, _SEGMENT_BYTES)
@@ -81,7 +81,7 @@ class Stopped:
             wal.close()
 
     @contextmanager
-    def temporary(self, found: Found) -> Iterator[Path]:
+    def temporary(self, found: DirectoryContents) -> Iterator[Path]:
         """Yield a path in the directory for a temporary file, and remove the file on exit.
 
         If this process is killed, the next start of the node removes the file.
@@ -143,10 +143,10 @@ def seed(
     DiskFull, StorageFailed, and whatever `write` raises.
     """
     assert identity.incarnation == 0
-    with storage_errors("write", path, full_passes=True):
+    with storage_errors("write", path, raise_disk_full=True):
         directory = Directory(files, path)
     with closing(directory):
-        with storage_errors("write", path, full_passes=True):
+        with storage_errors("write", path, raise_disk_full=True):
             if not replace and directory.load(None) is not None:
                 raise DirectoryMismatch(
                     path, "the directory already contains a node's data; nothing was changed"
@@ -159,7 +159,7 @@ def seed(
         except BaseException:
             snapshots.remove(temporary)
             raise
-        with storage_errors("write", path, full_passes=True):
+        with storage_errors("write", path, raise_disk_full=True):
             HardStateFile.create(files, directory.hard_state)
             with closing(HardStateFile(files, directory.hard_state)) as hard_state:
                 hard_state.save(HardState(begin.last_included_term))

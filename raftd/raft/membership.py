@@ -1,9 +1,9 @@
 """How a leader changes the members while the cluster works (paper section 6; thesis 4.2).
 
 To change the voters, `begin` appends the joint configuration C_old,new. When that is committed,
-`go_on` appends C_new. All of this is in the log, so a new leader can finish the change. Other
-changes take one entry. There is only one change at a time, and none before the leader has committed
-an entry of its own term.
+`advance_membership_change` appends C_new. All of this is in the log, so a new leader can finish
+the change. Other changes take one entry. There is only one change at a time, and none before the
+leader has committed an entry of its own term.
 
 If the members have their own keys, a promotion has two more rules: `needs_partner` and `unaware`.
 """
@@ -42,7 +42,7 @@ def begin(state: State, now: float, change: Change) -> int:
     return _adopt(state, now, changes.first_step(members, new))
 
 
-def go_on(state: State, now: float) -> None:
+def advance_membership_change(state: State, now: float) -> None:
     """Continue a change: leave the joint configuration, or promote a learner that has caught up."""
     index, members = state.configurations[-1]
     if not members.is_joint and not members.promotions:
@@ -100,7 +100,7 @@ def unaware(state: View, new: Configuration) -> list[str]:
     return [name for name in new.voters if saved[name] < index]
 
 
-def must_go(state: State) -> bool:
+def must_step_down(state: State) -> bool:
     """Section 6: "the leader steps down (returns to follower state) once it has committed the C_new
     log entry". Until then it manages a cluster without counting itself."""
     index, members = state.configurations[-1]

@@ -172,7 +172,7 @@ class Raft:
         if not state.told_removed:
             state.told_removed = True
             state.note("is no longer a member of the cluster", "warning", event="member-changed")
-        if state.role is not LEADER or membership.must_go(state):
+        if state.role is not LEADER or membership.must_step_down(state):
             become_follower(state, now, state.current_term, None)
 
     def rank(self, ranks: Mapping[str, int]) -> None:
@@ -358,8 +358,8 @@ class Raft:
         state, now = self.state, self._now
         if state.commit_index < state.log.last_index:
             append_entries.advance_commit_index(state)
-        membership.go_on(state, now)
-        if membership.must_go(state):
+        membership.advance_membership_change(state, now)
+        if membership.must_step_down(state):
             self._resign(now)
         timeout_now.continue_transfer(state)
         last_index, state.pacing.deadline = state.log.last_index, math.inf

@@ -29,14 +29,14 @@ class Crowd:
             wake()
             return
         if not self._waiting:
-            self._scheduler.next(self._go_on)
+            self._scheduler.next(self._proceed)
         self._waiting.append(wake)
 
-    def _go_on(self) -> None:
+    def _proceed(self) -> None:
         for _ in range(min(AT_ONCE, len(self._waiting))):
             self._waiting.popleft()()
         if self._waiting:
-            self._scheduler.next(self._go_on)
+            self._scheduler.next(self._proceed)
         else:
             self._left = AT_ONCE
 

@@ -15,14 +15,14 @@ things in a row, or happens a few times a second: use `in_task`, and trio's own 
     scheduler.soon(f)              at the end of this turn; once, however often it is asked for
     scheduler.next(f)              in the next turn; the only method that other threads may call
     scheduler.at(time, f)          at that time; returns a Timer, which can be cancelled
-    scheduler.until(time)          the same for a task: returns a Promise to await
-    scheduler.in_thread(f, *args)  f blocks: a thread runs it; returns a Promise of its result
-    scheduler.in_task(f, *args)    f is async: a trio task runs it; returns a Promise of its result
+    scheduler.until(time)          the same for a task: returns a Future to await
+    scheduler.in_thread(f, *args)  f blocks: a thread runs it; returns a Future of its result
+    scheduler.in_task(f, *args)    f is async: a trio task runs it; returns a Future of its result
     scheduler.readable(socket, f)  whenever the socket has something to read, until `forget(socket)`
     scheduler.fail(error)          stop the node with this error
 
 A call must not block, and cannot await. If it raises an exception, the node stops: `open` raises
-it. Expected failures go into a `Promise`. After `open` exits, nothing is called and no thread runs.
+it. Expected failures go into a `Future`. After `open` exits, nothing is called and no thread runs.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from typing import Any, Self, TypeVar
 
 import trio
 
-from raftd.scheduler.promise import Promise, Work
+from raftd.scheduler.future import Future, Work
 
 T = TypeVar("T")
 Call = Callable[[], object]
@@ -64,12 +64,12 @@ class Timer:
 
 
 class Done:
-    """Runs a function in a thread, and keeps its outcome. Calling it resolves the promise."""
+    """Runs a function in a thread, and keeps its outcome. Calling it resolves the future."""
 
-    __slots__ = ("error", "promise", "value")
+    __slots__ = ("error", "future", "value")
 
-    def __init__(self, promise: Promise[T], function: Callable[..., T], args: Args) -> None:
-        self.promise: Promise[Any] = promise
+    def __init__(self, future: Future[T], function: Callable[..., T], args: Args) -> None:
+        self.future: Future[Any] = future
         self.value: Any = None
         self.error: Exception | None = None
         try:
@@ -79,9 +79,9 @@ class Done:
 
     def __call__(self) -> None:
         if self.error is not None:
-            self.promise.fail(self.error)
+            self.future.fail(self.error)
         else:
-            self.promise.set(self.value)
+            self.future.set(self.value)
 
 
 class Scheduler:
@@ -163,46 +163,46 @@ class Scheduler:
         function: Callable[..., Awaitable[T]],
         *args: object,
         failures: tuple[type[Exception], ...] = (),
-    ) -> Promise[T]:
-        """Run `function` in a task, and return a promise of its result. Exceptions in `failures`
-        fail the promise; any other exception stops the node."""
-        promise: Promise[T] = Promise()
+    ) -> Future[T]:
+        """Run `function` in a task, and return a future of its result. Exceptions in `failures`
+        fail the future; any other exception stops the node."""
+        future: Future[T] = Future()
 
         async def task() -> None:
             try:
                 result = await function(*args)
             except failures as error:
-                promise.fail(error)
+                future.fail(error)
             else:
-                promise.set(result)
+                future.set(result)
 
         if self._tasks is not None:
             with suppress(RuntimeError):  # all tasks have just ended, and no other can begin
                 self._tasks.start_soon(task)
-        return promise
+        return future
 
-    def until(self, time: float) -> Promise[None]:
-        """Return a promise that is done at that time, in the same turn as other timers."""
-        reached: Promise[None] = Promise()
+    def until(self, time: float) -> Future[None]:
+        """Return a future that is done at that time, in the same turn as other timers."""
+        reached: Future[None] = Future()
         self.at(time, partial(reached.set, None))
         return reached
 
-    def in_thread(self, function: Callable[..., T], *args: object) -> Promise[T]:
-        """Run `function` in a thread, and return a promise of its result.
+    def in_thread(self, function: Callable[..., T], *args: object) -> Future[T]:
+        """Run `function` in a thread, and return a future of its result.
 
         The function always runs to completion, and a task that awaits it waits for that even if it
         is cancelled. So a write to the disk is never abandoned.
         """
-        promise: Promise[T] = Work()
+        future: Future[T] = Work()
         jobs = self._idle.pop() if self._idle else self._new_thread()
 
         def job() -> None:
-            done = Done(promise, function, args)
+            done = Done(future, function, args)
             self._next.append(partial(self._idle.append, jobs))
             self.next(done)
 
         jobs.put(job)
-        return promise
+        return future
 
     def fail(self, error: BaseException) -> None:
         self.in_task(_raise, error)
@@ -309,7 +309,7 @@ def release_tasks(calls: Iterable[Call]) -> None:
     """Deliver the results of threads to waiting tasks during shutdown, and skip all other calls."""
     for call in calls:
         if isinstance(call, Done):
-            call.promise.when_done(lambda _: None)
+            call.future.when_done(lambda _: None)
             call()
 
 

@@ -85,7 +85,7 @@ def _demand_name(name: str) -> None:
     """Raise click.UsageError unless `name` is valid for a node and for a certificate."""
     try:
         settings.name(name)
-    except settings.Wrong as wrong:
+    except settings.InvalidSetting as wrong:
         raise click.UsageError(str(wrong)) from None
     if not credentials.is_certifiable(name):
         raise click.UsageError(f"{name!r} cannot be used in a certificate; choose another name")

@@ -127,7 +127,7 @@ def _usable(directory: Path) -> Path:
     directory = Path(os.path.abspath(directory))  # noqa: PTH100 - keeps symlinks
     try:
         settings.socket_path(str(directory / f"node{MAX_NODES}" / SOCKET))
-    except settings.Wrong as wrong:
+    except settings.InvalidSetting as wrong:
         raise click.BadParameter(
             f"the path is too long for the nodes' sockets: {wrong}", param_hint="--data-dir"
         ) from None

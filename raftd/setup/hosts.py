@@ -42,7 +42,7 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
             used[host] = port
             scheme = "tls+tcp" if encrypted or place.startswith("tls+") else "tcp"
             url = settings.dialable_url(f"{scheme}://{host}:{port}")
-        except settings.Wrong as wrong:
+        except settings.InvalidSetting as wrong:
             raise click.UsageError(f"{word!r}: {wrong}") from None
         if name in found or url in found.values():
             twice = name if name in found else url

@@ -25,7 +25,7 @@ _TABLE = re.compile(r"\s*\[\s*(\w+)\s*\]")
 _JOIN = re.compile(r"\s*join\s*=")
 
 
-class Kept(Exception):
+class NotWritten(Exception):
     """Nothing was written; the message says why, and what to do."""
 
 
@@ -71,7 +71,7 @@ def write(file: Path, text: str, *, force: bool, check_data: bool) -> Config:
     exit. With `check_data`, also refuse if the node has been started before."""
     try:
         done = _write(file, text, force=force, check_data=check_data)
-    except Kept as kept:
+    except NotWritten as kept:
         say.fail(str(kept), ExitStatus.USAGE)
     click.echo(f"{file}  {done}")
     return load_or_exit(file)
@@ -116,7 +116,7 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
     if old == text:
         return "is up to date"
     if old is not None and not force:
-        raise Kept(f"{file} exists with different content; use --force to replace it")
+        raise NotWritten(f"{file} exists with different content; use --force to replace it")
     if check_data and not force:
         _demand_no_data(file)
     try:
@@ -128,12 +128,12 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
             try:
                 load(new)
             except ConfigError as error:
-                raise Kept(str(error).replace(f"{new}: ", "")) from None
+                raise NotWritten(str(error).replace(f"{new}: ", "")) from None
             if old is not None:
                 file.replace(file.with_suffix(".toml.old"))
             new.replace(file)
     except OSError as error:
-        raise Kept(f"cannot write {file}: {error.strerror}") from error
+        raise NotWritten(f"cannot write {file}: {error.strerror}") from error
     return "written" if old is None else f"written; the old file is {file.name}.old"
 
 
@@ -146,7 +146,7 @@ def _old(file: Path) -> str | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise Kept(f"cannot read {file}: {error.strerror}") from error
+        raise NotWritten(f"cannot read {file}: {error.strerror}") from error
 
 
 def _data(file: Path) -> Path | None:
@@ -160,7 +160,7 @@ def _data(file: Path) -> Path | None:
 
 def _demand_no_data(file: Path) -> None:
     if data := _data(file):
-        raise Kept(
+        raise NotWritten(
             f"{file.stem} has data in {data}; change its members with `raftctl members`, or delete "
             f"the data if you do not need it: systemctl stop raftd@{file.stem}; rm -r {data}"
         )

@@ -74,7 +74,7 @@ def _convert(source: Path, target: Path, tables: Tables) -> None:
             old.copy(reader, cursor)
 
 
-class Watch:
+class SnapshotSyncer:
     """A progress handler that syncs a snapshot while SQLite writes it, and returns whether to stop.
 
     A sync of a gigabyte at the end would delay the log on the same disk. If a sync fails, the

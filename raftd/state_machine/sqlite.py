@@ -221,7 +221,7 @@ class SqliteState:
         with OSErrors(path, self._path):
             source = database.connect(self._path, mode="ro")
             try:
-                watch = copies.Watch(path, self._must_stop)
+                watch = copies.SnapshotSyncer(path, self._must_stop)
                 source.set_progress_handler(watch, _STEPS_BETWEEN_LOOKS)
                 # This reads in its own transaction, which blocks no writer in WAL mode.
                 source.execute("VACUUM INTO ?", (str(path),))

@@ -54,7 +54,7 @@ class TracedMessage(msgspec.Struct, frozen=True, rename="camel"):
     reject_hint: int = 0
 
 
-class Event(msgspec.Struct, frozen=True, omit_defaults=True):
+class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """`log` is the last index. `conf` has the voters and, if it is joint, the outgoing voters."""
 
     name: str
@@ -71,10 +71,10 @@ class Past(msgspec.Struct, frozen=True):
     """What the trace shows of a node's previous run: the last event that reported its state as
     saved, and its newest event."""
 
-    saved: Event
-    newest: Event
+    saved: TraceEvent
+    newest: TraceEvent
 
-    def and_then(self, event: Event) -> Past:
+    def and_then(self, event: TraceEvent) -> Past:
         return Past(event if event.name in SAVED else self.saved, event)
 
 
@@ -84,12 +84,12 @@ SAVED = ("Ready", "InitState")
 class Sink(Protocol):
     """Receives events. `past` returns `None` for a node without a previous run."""
 
-    def write(self, event: Event) -> None: ...
+    def write(self, event: TraceEvent) -> None: ...
 
     def past(self, node: str) -> Past | None: ...
 
 
-def line(event: Event, nanoseconds: int) -> bytes:
+def line(event: TraceEvent, nanoseconds: int) -> bytes:
     """Encode an event as zap does. The time comes first, because scripts sort lines as text."""
     seconds, rest = divmod(nanoseconds, 10**9)
     start = f'{{"level":"debug","ts":{seconds}.{rest:09},"caller":"raftd","msg":"trace"'

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.state_trace.events import SAVED, Event, Past, line
+from raftd.state_trace.events import SAVED, Past, TraceEvent, line
 
 log = logging.getLogger("raftd.daemon")
 
@@ -23,7 +23,7 @@ class CannotTrace(Exception):
 
 
 class _Line(msgspec.Struct):
-    event: Event
+    event: TraceEvent
 
 
 class TraceFile:
@@ -44,7 +44,7 @@ class TraceFile:
         self._time = 0
         self._failed = False
 
-    def write(self, event: Event) -> None:
+    def write(self, event: TraceEvent) -> None:
         if self._failed:
             return
         self._time = max(self._time + 1, time.time_ns())

@@ -27,11 +27,11 @@ from raftd.state_trace.events import (
     LEADER,
     NOBODY,
     ROLES,
-    Event,
     Past,
     Sink,
     State,
     TracedMessage,
+    TraceEvent,
     append,
     appended,
     index_of,
@@ -86,7 +86,7 @@ class TracedRaft(Raft):
         self._sink.write(msgspec.structs.replace(past.newest, name="Ready", msg=None, prop=None))
         return past.newest.state
 
-    def _is_saved(self, event: Event) -> bool:
+    def _is_saved(self, event: TraceEvent) -> bool:
         """Return whether the disk has the state in which this event left the server."""
         state = self.state
         voted = state.current_term, state.voted_for
@@ -223,7 +223,7 @@ class TracedRaft(Raft):
         conf = (members.voters, members.outgoing_voters)
         state = State(self._term, self._vote, self._commit)
         nid = self.state.name
-        self._sink.write(Event(name, nid, state, self._role, self._log, conf, msg, prop))
+        self._sink.write(TraceEvent(name, nid, state, self._role, self._log, conf, msg, prop))
 
     def _received(self, message: TracedMessage, kind: str) -> None:
         """Report a message that was received, and then what it has changed."""

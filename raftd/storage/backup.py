@@ -31,7 +31,7 @@ _PIECE = 1 << 20
 _HEX = re.compile(r"[0-9a-f]+")
 
 
-class NoBackup(ValueError):
+class InvalidBackup(ValueError):
     """The file is not a valid backup; the message says why."""
 
 
@@ -76,7 +76,7 @@ class Writer:
         the bytes that were written."""
         sha256 = self._digest.hexdigest()
         if (about.size, about.sha256) != (self.size, sha256):
-            raise NoBackup(
+            raise InvalidBackup(
                 f"received {self.size} bytes with SHA-256 {sha256}, but expected {about.size} with"
                 f" {about.sha256}"
             )
@@ -129,12 +129,12 @@ def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
     while missing:
         piece = file.read(min(_PIECE, missing))
         if not piece:
-            raise NoBackup(f"{file.name}: the file was truncated while it was being read")
+            raise InvalidBackup(f"{file.name}: the file was truncated while it was being read")
         digest.update(piece)
         missing -= len(piece)
         yield piece
     if digest.hexdigest() != about.sha256:
-        raise NoBackup(f"{file.name}: the backup is corrupt: SHA-256 checksum mismatch")
+        raise InvalidBackup(f"{file.name}: the backup is corrupt: SHA-256 checksum mismatch")
 
 
 def read(file: BinaryIO) -> Backup:
@@ -144,17 +144,17 @@ def read(file: BinaryIO) -> Backup:
     file.seek(max(0, size - _END))
     end = file.read(_END)
     if not end.endswith(MAGIC) or len(end) < _END:
-        raise NoBackup(f"{path}: not a complete backup from `raftctl snapshot save`")
+        raise InvalidBackup(f"{path}: not a complete backup from `raftctl snapshot save`")
     length, checksum = int.from_bytes(end[:8], "little"), int.from_bytes(end[8:12], "little")
     if length > min(_MAX_BODY, size - _END):
-        raise NoBackup(f"{path}: the backup's metadata is corrupt")
+        raise InvalidBackup(f"{path}: the backup's metadata is corrupt")
     file.seek(size - _END - length)
     body = file.read(length)
     if crc32(body + end[:8]) != checksum:
-        raise NoBackup(f"{path}: the backup's metadata is corrupt (checksum mismatch)")
+        raise InvalidBackup(f"{path}: the backup's metadata is corrupt (checksum mismatch)")
     about = _decode(body, path)
     if about.size != size - _END - length:
-        raise NoBackup(
+        raise InvalidBackup(
             f"{path}: the backup is corrupt: its snapshot has {size - _END - length} bytes instead"
             f" of {about.size}"
         )
@@ -166,16 +166,16 @@ def _decode(body: bytes, path: Path) -> Backup:
         fields: dict[str, Any] = json.loads(body)
         number = fields.pop("format")
     except (ValueError, RecursionError, LookupError, AttributeError, TypeError):
-        raise NoBackup(f"{path}: the backup's metadata is corrupt") from None
+        raise InvalidBackup(f"{path}: the backup's metadata is corrupt") from None
     if isinstance(number, int) and number > FORMAT:
-        raise NoBackup(
+        raise InvalidBackup(
             f"{path}: format version {number} is newer than this raftd supports ({FORMAT}); upgrade"
             " raftd"
         )
     try:
         about = Backup(**fields)
     except TypeError:
-        raise NoBackup(f"{path}: the backup's metadata is corrupt") from None
+        raise InvalidBackup(f"{path}: the backup's metadata is corrupt") from None
     numbers = (about.last_included_index, about.last_included_term, about.time_ms, about.size)
     texts = (about.node, about.version, about.cluster_id, about.sha256)
     if (
@@ -187,7 +187,7 @@ def _decode(body: bytes, path: Path) -> Backup:
         or not isinstance(about.members, dict)
         or any(not isinstance(address, str) for address in about.members.values())
     ):
-        raise NoBackup(f"{path}: the backup's metadata is corrupt")
+        raise InvalidBackup(f"{path}: the backup's metadata is corrupt")
     return about
 
 

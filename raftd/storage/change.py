@@ -8,7 +8,7 @@ from pathlib import Path
 from raftd.storage.errors import DiskFull, SnapshotRejected, StorageFailed, failed
 
 
-class Health:
+class DiskHealth:
     """Whether an open directory can be used. `failure` is the first change that failed."""
 
     __slots__ = ("closed", "failure")
@@ -31,7 +31,7 @@ class Change:
 
     __slots__ = ("_health", "_path", "_what")
 
-    def __init__(self, health: Health, what: str, path: Path) -> None:
+    def __init__(self, health: DiskHealth, what: str, path: Path) -> None:
         self._health = health
         self._what = what
         self._path = path

@@ -24,7 +24,7 @@ import msgspec
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.state import HardState, SnapshotMetadata
-from raftd.storage.change import Change, Health
+from raftd.storage.change import Change, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
 from raftd.storage.directory import (
     Closed,
@@ -95,7 +95,7 @@ class Disk:
         self._wal = opened.wal
         self._peers = opened.peers
         self._standing = opened.standing
-        self._health = Health()
+        self._health = DiskHealth()
         self._writing = threading.Lock()
         self._peers_lock = threading.Lock()
         self._saving = Change(self._health, "write to", opened.directory.path)
@@ -132,7 +132,7 @@ class Disk:
         if len(cluster_id) != CLUSTER_ID_BYTES:
             raise ValueError(f"a cluster id has {CLUSTER_ID_BYTES} bytes")
         segment_bytes -= segment_bytes % SECTOR
-        with storage_errors("open", directory, full_passes=True):
+        with storage_errors("open", directory, raise_disk_full=True):
             locked = Directory(files, directory)
             try:
                 identity = Identity(name, new_node_id(membership_index, files), cluster_id, 0)

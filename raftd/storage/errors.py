@@ -124,12 +124,12 @@ def is_full(error: OSError) -> bool:
 
 
 @contextmanager
-def storage_errors(what: str, path: Path, *, full_passes: bool = False) -> Iterator[None]:
-    """Raise StorageFailed for an OSError or, with `full_passes`, DiskFull if the disk is full."""
+def storage_errors(what: str, path: Path, *, raise_disk_full: bool = False) -> Iterator[None]:
+    """Raise StorageFailed for an OSError or, with `raise_disk_full`, DiskFull for a full disk."""
     try:
         yield
     except OSError as error:
-        if full_passes and is_full(error):
+        if raise_disk_full and is_full(error):
             raise DiskFull(what, _place(error, path), error.errno or codes.EIO) from error
         raise failed(error, what, path) from error
 

@@ -37,7 +37,7 @@ LastApplied = Callable[[], int]
 """See `Disk.open`."""
 
 
-class Found(msgspec.Struct):
+class DirectoryContents(msgspec.Struct):
     """The checked content of a directory. `recovery` has the log."""
 
     directory: Directory
@@ -124,7 +124,7 @@ def open_directory(
 
 def look(
     files: Files, directory: Directory, document: NodeDocument, last_applied: LastApplied | None
-) -> Found:
+) -> DirectoryContents:
     """Read and check everything in a directory that belongs to `document`. Changes nothing.
 
     Without `last_applied` the log may end anywhere, as after a repair. Raises DirectoryDamaged,
@@ -136,7 +136,7 @@ def look(
     snapshots = Snapshots(files, directory.snapshots)
     newest = snapshots.newest or no_snapshot(document)
     recovery = recover(files, directory.wal, document.identity.cluster_id, newest)
-    found = Found(directory, document, peers, standing, hard_state, snapshots, recovery)
+    found = DirectoryContents(directory, document, peers, standing, hard_state, snapshots, recovery)
     _check_hard_state(found)
     if last_applied is not None:
         _check_closed_end(found)
@@ -145,7 +145,7 @@ def look(
 
 
 def begin(
-    files: Files, found: Found, notes: list[str], segment_bytes: int, tail_bytes: int
+    files: Files, found: DirectoryContents, notes: list[str], segment_bytes: int, tail_bytes: int
 ) -> Opened:
     """Finish what a crash interrupted, and start a new incarnation. Adds to `notes`."""
     directory, recovery = found.directory, found.recovery
@@ -186,7 +186,7 @@ def no_snapshot(document: NodeDocument) -> SnapshotMetadata:
     return SnapshotMetadata(0, 0, document.initial)
 
 
-def _check_hard_state(found: Found) -> None:
+def _check_hard_state(found: DirectoryContents) -> None:
     """Check the term and vote against the other files, to detect an outdated `hard-state`."""
     last_term, state = found.recovery.log.index.last_term, found.hard_state
     if last_term > state.current_term:
@@ -203,7 +203,7 @@ def _check_hard_state(found: Found) -> None:
         )
 
 
-def _check_closed_end(found: Found) -> None:
+def _check_closed_end(found: DirectoryContents) -> None:
     """Check that the log still ends where it did at a clean shutdown."""
     closed, recovery = found.document.closed, found.recovery
     last_index = recovery.log.index.last_index
@@ -218,7 +218,7 @@ def _check_closed_end(found: Found) -> None:
         )
 
 
-def _check_applied(found: Found, applied: int) -> None:
+def _check_applied(found: DirectoryContents, applied: int) -> None:
     """Check that the log has all applied entries: they were saved before they were applied."""
     snapshot_index = found.snapshot.last_included_index
     last_index = max(found.recovery.log.index.last_index, snapshot_index)
@@ -233,7 +233,7 @@ def _check_applied(found: Found, applied: int) -> None:
         )
 
 
-def _recovered(found: Found, wal: Wal, tail_bytes: int) -> Recovered:
+def _recovered(found: DirectoryContents, wal: Wal, tail_bytes: int) -> Recovered:
     above = found.snapshot.last_included_index + 1
     return Recovered(
         found.hard_state,

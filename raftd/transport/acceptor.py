@@ -22,7 +22,7 @@ from raftd.transport.errors import WrongCertificate
 from raftd.transport.guests import Guests, receive_request
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
 from raftd.transport.listening import Stop, bind
-from raftd.transport.tls import Session, Tls
+from raftd.transport.tls import Tls, TlsSession
 from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
@@ -104,7 +104,7 @@ class Acceptor:
         mode = ssl.CERT_OPTIONAL if has_guests else ssl.CERT_REQUIRED
         return self._tls.context(ssl.PROTOCOL_TLS_SERVER, mode)
 
-    async def _greet(self, sock: ssl.SSLSocket, own: str) -> Session | bytes:
+    async def _greet(self, sock: ssl.SSLSocket, own: str) -> TlsSession | bytes:
         """Perform the handshake, and return a member's session or a guest's request. Raises
         OSError, WrongCertificate."""
         await streams.shake_hands(sock)

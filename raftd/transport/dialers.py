@@ -19,9 +19,9 @@ from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import streams
 from raftd.transport.connections import Connections
 from raftd.transport.errors import NotConnected, Rejected, WrongCertificate
-from raftd.transport.hosts import Host, reason_of
+from raftd.transport.hosts import ResolvedHost, reason_of
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
-from raftd.transport.tls import Session, Tls
+from raftd.transport.tls import Tls, TlsSession
 
 PAUSES = (0.02, 0.25)
 """The initial and the maximum delay between two connection attempts, in seconds."""
@@ -36,7 +36,7 @@ _MAX_REASON_BYTES = 200
 
 
 class Dialer(ABC):
-    def __init__(self, scheduler: Scheduler, nng: pynng.Socket, host: Host) -> None:
+    def __init__(self, scheduler: Scheduler, nng: pynng.Socket, host: ResolvedHost) -> None:
         self.host = host
         self.trouble: str | None = None
         """Why the last attempt failed."""
@@ -98,7 +98,7 @@ class TlsDialer(Dialer):
     """Connects with TLS, and requires the peer's certificate to identify the member `name`."""
 
     def __init__(
-        self, scheduler: Scheduler, nng: pynng.Socket, host: Host, tls: Tls, name: str
+        self, scheduler: Scheduler, nng: pynng.Socket, host: ResolvedHost, tls: Tls, name: str
     ) -> None:
         super().__init__(scheduler, nng, host)
         self._tls = tls
@@ -130,7 +130,7 @@ class TlsDialer(Dialer):
             await self.link.run()
 
 
-async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Session]:
+async def open_tls(host: ResolvedHost, tls: Tls, name: str) -> tuple[ssl.SSLSocket, TlsSession]:
     """Connect to the member `name`, and exchange the greetings. Raises NotConnected."""
     if not tls.own:
         raise NotConnected("it requires TLS, but this node has no [tls] section")
@@ -148,7 +148,7 @@ async def open_tls(host: Host, tls: Tls, name: str) -> tuple[ssl.SSLSocket, Sess
     raise NotConnected("the TLS handshake timed out")
 
 
-async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> Session:
+async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> TlsSession:
     """Perform the handshake, verify the peer, and greet it. Raises NotConnected, OSError."""
     own = tls.own
     await streams.shake_hands(sock)

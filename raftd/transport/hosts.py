@@ -1,4 +1,4 @@
-"""`Host`: finds the IP addresses of a node, and opens a TCP connection to one of them.
+"""`ResolvedHost`: finds the IP addresses of a node, and opens a TCP connection to one of them.
 
 A name is resolved in a thread, and the lookup outlives the attempt that started it, so even a very
 slow name server works. Its last response stays in use until there is a new one.
@@ -14,7 +14,7 @@ from collections.abc import Sequence
 
 import trio
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import troubles
 from raftd.transport.errors import NotConnected
@@ -29,12 +29,12 @@ FRESH = 1.0
 NO_ANSWER = "connection timed out"
 
 
-class Host:
+class ResolvedHost:
     def __init__(self, scheduler: Scheduler, address: Address) -> None:
         self.address = address
         self._scheduler = scheduler
         self._ips = [] if address.is_name else [address.host]
-        self._lookup: Promise[None] = Promise.done(None)
+        self._lookup: Future[None] = Future.done(None)
         self._looked = -math.inf
         self._first = 0
         self.unresolved = troubles.unresolved(address.host)

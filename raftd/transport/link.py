@@ -21,7 +21,7 @@ from pynng.exceptions import check_err
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import streams
-from raftd.transport.tls import Session
+from raftd.transport.tls import TlsSession
 
 REQ_GREETING = b"\0SP\0\0\x30\0\0"
 REP_GREETING = b"\0SP\0\0\x31\0\0"
@@ -44,7 +44,7 @@ class Link:
     """
 
     def __init__(
-        self, scheduler: Scheduler, nng: pynng.Socket, outer: ssl.SSLSocket, session: Session
+        self, scheduler: Scheduler, nng: pynng.Socket, outer: ssl.SSLSocket, session: TlsSession
     ) -> None:
         """Raises OSError if the process is out of file descriptors or memory."""
         self.session = session

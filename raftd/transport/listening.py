@@ -18,7 +18,7 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected
-from raftd.transport.hosts import Host, family_of, reason_of, resolve
+from raftd.transport.hosts import ResolvedHost, family_of, reason_of, resolve
 from raftd.wire.address import IPC, Address, AddressError, parse
 
 log = logging.getLogger("raftd.transport")
@@ -43,7 +43,7 @@ class Listening:
         """Port 0 is replaced by the port that was free."""
         self.problem: str | None = None
         """Why other hosts cannot connect."""
-        self._host = Host(scheduler, address)
+        self._host = ResolvedHost(scheduler, address)
         self._listen = listen
         self._listeners: dict[str, Stop] = {}
         self._known: list[str] = []

@@ -18,12 +18,12 @@ import logging
 import pynng
 import trio
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport.contexts import Context
 from raftd.transport.dialers import Dialer, PlainDialer, TlsDialer
 from raftd.transport.errors import Unreachable
-from raftd.transport.hosts import Host
+from raftd.transport.hosts import ResolvedHost
 from raftd.transport.tls import Tls
 from raftd.transport.troubles import Losses
 from raftd.wire.address import AddressError, parse
@@ -58,17 +58,17 @@ class CallSlot:
         self._peer = peer
         self._scheduler = scheduler
         self._context = Context(scheduler, socket, self._answered, self._lost)
-        self._promise: Promise[bytes]
+        self._future: Future[bytes]
         self._timeout = 0.0
         self.bulk = False
         self.size = 0
         self._timer = Timer(bool)
 
-    def call(self, request: bytes, timeout: float, *, bulk: bool) -> Promise[bytes]:
+    def call(self, request: bytes, timeout: float, *, bulk: bool) -> Future[bytes]:
         self._timeout = timeout
         self.bulk = bulk
         self.size = len(request)
-        promise = self._promise = Promise()
+        future = self._future = Future()
         try:
             self._context.send(request)
             self._context.receive()
@@ -76,14 +76,14 @@ class CallSlot:
             self._lost(error)
         else:
             self._timer = self._scheduler.at(trio.current_time() + timeout, self._expire)
-        return promise
+        return future
 
     def _expire(self) -> None:
         """Fail the call, because it has timed out."""
         sent = self._context.stop_sending()
         self._peer.unanswered(self)
         why = f"{self._peer.who} did not respond within {self._timeout:.1f} s"
-        self._promise.fail(Unreachable(why, sent=sent))
+        self._future.fail(Unreachable(why, sent=sent))
 
     def close(self) -> None:
         self._context.close()
@@ -93,17 +93,17 @@ class CallSlot:
         self._lost(pynng.Closed("Object closed", 0))
 
     def _answered(self, answer: bytes, _: int) -> None:
-        promise = self._promise
+        future = self._future
         self._timer.cancel()
         self._peer.answered(self)
-        promise.set(answer)
+        future.set(answer)
 
     def _lost(self, error: pynng.NNGException) -> None:
         sent = self._context.stop_sending()
         self._timer.cancel()
         self._peer.lost(self)
         why = f"the connection to {self._peer.who} was lost: {str(error).lower()}"
-        self._promise.fail(Unreachable(why, sent=sent))
+        self._future.fail(Unreachable(why, sent=sent))
 
 
 class Peer:
@@ -119,7 +119,7 @@ class Peer:
         tls: Tls,
         *,
         allow_plaintext: bool = False,
-        host: Host | None = None,
+        host: ResolvedHost | None = None,
         losses: Losses | None = None,
     ) -> None:
         """`host` and `losses` are shared with another connection to this peer, if there is one."""
@@ -137,7 +137,7 @@ class Peer:
         self._forbidden: str | None = None
         """Why there is no dialer."""
         try:
-            host = host or Host(scheduler, parse(address))
+            host = host or ResolvedHost(scheduler, parse(address))
         except AddressError:
             self._forbidden = "it has an invalid address"
         else:
@@ -167,12 +167,12 @@ class Peer:
             return self._forbidden
         return None if self.dialer.is_connected else self.dialer.trouble
 
-    def call(self, request: bytes, timeout: float, *, bulk: bool = False) -> Promise[bytes]:
+    def call(self, request: bytes, timeout: float, *, bulk: bool = False) -> Future[bytes]:
         """Send a request and return the response. Fails with Unreachable, at the latest after
         `timeout` seconds. With `bulk`, the timeout grows with the bytes that are in flight."""
         refused = self.refusal(request)
         if refused is not None:
-            return Promise.failed(Unreachable(refused, sent=False))
+            return Future.failed(Unreachable(refused, sent=False))
         if self._unanswered_since is None:
             self._unanswered_since = trio.current_time()
         slot = self._idle.pop() if self._idle else CallSlot(self, self._scheduler, self._socket)
@@ -180,10 +180,10 @@ class Peer:
         self.under_way += len(request)
         if bulk:
             timeout += self.under_way / self._pace
-        promise = slot.call(request, timeout, bulk=bulk)
+        future = slot.call(request, timeout, bulk=bulk)
         if self.dialer is not None and self.dialer.link is not None:
             self.dialer.link.flush()
-        return promise
+        return future
 
     def answered(self, slot: CallSlot) -> None:
         self.losses.answered(slot.size, bulk=slot.bulk)

@@ -20,7 +20,7 @@ from pynng import lib
 from pynng.exceptions import check_err
 from pynng.sockaddr import In6Addr, InAddr
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport.acceptor import Acceptor
 from raftd.transport.connections import Connection, Connections
@@ -36,7 +36,7 @@ from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
 
-Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
+Handler = Callable[[bytes, Certified | None], Future[bytes | None]]
 """Takes a request, and its sender if the connection is encrypted. Returns the response."""
 
 MAX_CONNECTIONS = 256
@@ -108,14 +108,14 @@ class Receiver:
             connection.sender = sender.name if sender else _claimed_sender(request)
         self._server.handled = connection
         try:
-            promise = self._handler(request, sender)
+            future = self._handler(request, sender)
         except Exception as error:
-            promise = Promise.failed(error)
-        promise.when_done(self._answer)
+            future = Future.failed(error)
+        future.when_done(self._answer)
 
-    def _answer(self, promise: Promise[bytes | None]) -> None:
+    def _answer(self, future: Future[bytes | None]) -> None:
         try:
-            answer = promise.result()
+            answer = future.result()
         except Exception:
             log.exception("failed to handle a request from a peer")
             answer = None

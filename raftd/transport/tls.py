@@ -31,7 +31,7 @@ _OTHER_AUTHORITY = (
 )
 
 
-class Session(msgspec.Struct, frozen=True):
+class TlsSession(msgspec.Struct, frozen=True):
     """The certificates that the two ends presented in a handshake."""
 
     own: str
@@ -110,25 +110,25 @@ class Tls:
                 log.warning("ignoring a corrupt certificate of %s", owner)
         return context
 
-    def identify(self, sock: ssl.SSLSocket, own: str) -> Session:
+    def identify(self, sock: ssl.SSLSocket, own: str) -> TlsSession:
         """Identify the peer after a handshake in which this node presented `own`. Raises
         WrongCertificate."""
         chain, details = verified_chain(sock)
         if (name := self.trust.listed.get(chain[0])) is not None:
-            return Session(own, chain, Certified(name, chain[0]))
+            return TlsSession(own, chain, Certified(name, chain[0]))
         names = x509.common_names(details[0])
         if len(names) != 1:
             raise WrongCertificate("it must have exactly one common name, the name of the member")
-        session = Session(own, chain, Certified(names[0]))
+        session = TlsSession(own, chain, Certified(names[0]))
         if why := self._objection(session) or self._untimely(chain):
             raise WrongCertificate(why)
         return session
 
-    def accepts(self, session: Session) -> bool:
+    def accepts(self, session: TlsSession) -> bool:
         """Return whether a connection may stay open. Dates are checked only in the handshake."""
         return session.own == self.own and self._objection(session) is None
 
-    def _objection(self, session: Session) -> str | None:
+    def _objection(self, session: TlsSession) -> str | None:
         if not self.trust.accepts(session.other):
             return NOT_LISTED
         if session.other.certificate:

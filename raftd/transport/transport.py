@@ -18,7 +18,7 @@ import trio
 
 from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import guests, troubles
 from raftd.transport.dialers import Dialer, TlsDialer, open_tls
@@ -268,19 +268,19 @@ class Transport:
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         """Send a request and return the peer's response. Fails with Unreachable, at the latest
         after `timeout` seconds. A `bulk` request gets more time, in proportion to its size, and
         arrives after all bulk requests that were sent before it."""
         known = self._peers.get(peer)
         if known is None:
-            return Promise.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
+            return Future.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
         if self._server is not None and self._server.is_closed:
             # A stopping leader may wait long for a hung disk. It must not prevent an election.
-            return Promise.failed(NotConnected("this node is stopping"))
+            return Future.failed(NotConnected("this node is stopping"))
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
-            return Promise.failed(NotConnected("this node is waiting for its listen address"))
+            return Future.failed(NotConnected("this node is waiting for its listen address"))
         if known.under_way + len(request) >= MUCH:
             beside = self._beside.get(peer)
             if beside is None:  # connect now: soon the packets for it would wait, or be lost

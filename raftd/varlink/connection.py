@@ -20,7 +20,7 @@ import trio
 from raftd.api.limits import Limits, Memory, OutOfMemory
 from raftd.api.metrics.requests import OK, REJECTED
 from raftd.api.poller import Poller
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.turns import Owner
 from raftd.varlink import message, protocol
 from raftd.varlink.handlers.call import Call, Later
@@ -138,14 +138,14 @@ class Connection:
             except OutOfMemory:
                 reason = "too many concurrent large calls; try again later"
                 self._refuse(CallError(protocol.BUSY, {"reason": reason}))
-            self._go_on()
+            self._proceed()
         except Exception as error:
             self._fail(error)
         return count
 
     def proceed(self) -> None:
         try:
-            self._go_on()
+            self._proceed()
         except Exception as error:
             self._fail(error)
 
@@ -157,7 +157,7 @@ class Connection:
         elif incoming.has_part:
             self._poller.check_regularly(self)
 
-    def _go_on(self) -> None:
+    def _proceed(self) -> None:
         """Send replies, and decide what to wait for next."""
         self._replies.flush()
         if self._replies.waiting:
@@ -219,25 +219,25 @@ class Connection:
             return
         if isinstance(answer, Later):
             self._running += 1
-            promise = answer.answer.promise
-            promise.recipient = slot
-            promise.when_done(partial(self._done, slot, method, answer))
+            future = answer.answer.future
+            future.recipient = slot
+            future.when_done(partial(self._done, slot, method, answer))
         else:
             method.results[OK] += 1
             replies.fill(slot, message.encode({"parameters": answer}))
 
     def _done(
-        self, slot: ReplySlot, method: Method, later: Later[Any], promise: Promise[Any]
+        self, slot: ReplySlot, method: Method, later: Later[Any], future: Future[Any]
     ) -> None:
         """Answer a call whose result has arrived."""
         self._running -= 1
         try:
-            failed = promise.error
+            failed = future.error
             try:
                 if failed is not None:
                     data = message.encode_error(method.failure(failed))
                 else:
-                    data = message.encode({"parameters": later.reply(promise.result())})
+                    data = message.encode({"parameters": later.reply(future.result())})
                     method.results[OK] += 1
             except Exception as error:
                 data = message.encode_error(method.failure(error))

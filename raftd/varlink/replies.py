@@ -3,7 +3,7 @@
 Each call has a `ReplySlot` in a queue. `flush` sends all ready replies in one write, and a task
 sends whatever the socket does not accept immediately. A stream sends its parts directly, once its
 slot is first in the queue. Large answers are built only when there is room for them: see
-raftd.scheduler.promise.Recipient. This module also accounts for the memory of calls and replies.
+raftd.scheduler.future.Recipient. This module also accounts for the memory of calls and replies.
 """
 
 from __future__ import annotations

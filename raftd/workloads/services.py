@@ -23,10 +23,10 @@ FIRST_START = "first start"
 WAS_MOVED = "an administrator has moved it"
 WAS_DRAINED = "its node is drained"
 AGENT_STOPPED = "its agent was stopped"
-KEEPER_STOPPED = "its fence keeper was stopped"
+WATCHDOG_DAEMON_STOPPED = "its fence keeper was stopped"
 RETURNED = "it has returned to a preferred host"
 UNRECORDED = "it lost the lock without recording why"
-_PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, KEEPER_STOPPED, RETURNED}
+_PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, RETURNED}
 
 
 class Candidate(NamedTuple):

@@ -13,14 +13,14 @@ import trio.lowlevel
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api import keeper
+from raftd.api import renewer
 from raftd.api.access import Caller
 from raftd.api.leases import SESSION_TTL_MS, Leases
-from raftd.api.sessions import Held, Session
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.api.store import Store
 from raftd.node.peers.peers import AnyMessage
 from raftd.raft.state import Settings
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
 from tests.node.cluster import Host, Weather, running, until
 from tests.node.test_reads import hold
@@ -63,7 +63,9 @@ async def test_a_session_lives_as_long_as_its_context(
             for _ in range(10):
                 before = session.until_ms
                 held = await session.next()
-                assert held == Held(session.id, SESSION_TTL_MS, session.until_ms, is_direct=True)
+                assert held == LeaseValidity(
+                    session.id, SESSION_TTL_MS, session.until_ms, is_direct=True
+                )
                 assert before < held.until_ms <= (trio.current_time() + TTL) * 1000
             assert trio.current_time() - began > MOST
             assert await exists(leader, session.id)
@@ -261,7 +263,7 @@ async def test_all_sessions_share_one_message_a_second(
         asked: list[int] = []
         keep_alive = host.node.renewals.renew
 
-        def counted(ids: tuple[int, ...], timeout: float, grace) -> Promise[KeepAliveResponse]:
+        def counted(ids: tuple[int, ...], timeout: float, grace) -> Future[KeepAliveResponse]:
             asked.append(len(ids))
             return keep_alive(ids, timeout, grace=grace)
 
@@ -276,14 +278,14 @@ async def test_all_sessions_share_one_message_a_second(
             for _ in range(20):
                 nursery.start_soon(hold_one)
         assert asked == [20] * 3
-        await until(lambda: not leases._keeper._is_running)
+        await until(lambda: not leases._renewer._is_running)
 
 
 async def test_many_sessions_hear_of_an_answer_in_several_turns(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of them wakes a task. A leader that wakes thousands at once sends no heartbeats."""
-    monkeypatch.setattr(keeper, "TOLD_AT_ONCE", 4)
+    monkeypatch.setattr(renewer, "TOLD_AT_ONCE", 4)
     told: list[int] = []
 
     class Turns(trio.abc.Instrument):

@@ -22,7 +22,7 @@ from raftd.api.session_files import SessionFiles
 from raftd.api.sessions import Session
 from raftd.api.store import Store
 from raftd.api.watches import Watches
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.queries import Query, Queue
 from tests.api.test_leases import CALM, USER, exists, leases_of
@@ -308,7 +308,7 @@ async def test_a_holder_keeps_its_lock_while_its_node_cannot_read(
         host = await cluster.leader()
         async with queueing(host) as session:
             await place(session)
-            busy = Promise[bytes].failed(errors.Busy("too many reads"))
+            busy = Future[bytes].failed(errors.Busy("too many reads"))
             with monkeypatch.context() as patch:
                 patch.setattr(host.node, "read", lambda *_, **__: busy)
                 await trio.sleep(30)

@@ -3,7 +3,7 @@
 import pytest
 
 from raftd.client import Delete, OutcomeUnknown, Put, Refused, deleting
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv import transactions
 
 
@@ -26,7 +26,7 @@ def test_a_failure_says_what_was_deleted_before(make_client, live_path, node, mo
         client.txn([], [Put(f"p/{n}", "") for n in range(25)])
         monkeypatch.setattr(transactions, "MAX_CHANGES", 10)
         monkeypatch.setattr(deleting, "STEP", 4)
-        propose, refused = node.propose, Promise.failed(Refused("no"))
+        propose, refused = node.propose, Future.failed(Refused("no"))
         node.propose = lambda *a, **k: propose(*a, **k) if len(node.items) > 20 else refused
         with pytest.raises(OutcomeUnknown, match="8 keys were deleted"):
             client.delete("p/", prefix=True)

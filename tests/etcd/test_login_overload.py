@@ -13,7 +13,7 @@ from raftd.api.login_queue import LoginQueue
 from raftd.api.logins import TOKENS
 from raftd.errors import Busy
 from raftd.etcd import attempts, status
-from raftd.etcd.attempts import Asker, Attempts
+from raftd.etcd.attempts import LoginLimiter, LoginSource
 from tests.api.test_access import ROOT
 from tests.etcd import test_logins
 from tests.etcd.test_logins import doors
@@ -51,7 +51,7 @@ class Node:
 
     def __init__(self, cost):
         self.cost, self.outcomes = cost, []
-        self._queue, self._attempts = LoginQueue(), Attempts()
+        self._queue, self._attempts = LoginQueue(), LoginLimiter()
 
     async def log_in(self, asker, timeout=TIMEOUT, *, hangs_up=TIMEOUT, is_right=True):
         async def verify():
@@ -84,8 +84,8 @@ async def test_an_overloaded_node_serves_at_its_capacity(autojump_clock, seed):
     """No login times out, nearly all rejections are immediate, and the node recovers."""
     random = Random(seed)
     node, seconds = Node(random.choice((0.1, 0.25))), 25
-    askers = [Asker(network=str(n)) for n in range(random.choice((1, 3, 200)))]
-    askers += [Asker(client=str(n)) for n in range(random.choice((0, 0, 2)))]
+    askers = [LoginSource(network=str(n)) for n in range(random.choice((1, 3, 200)))]
+    askers += [LoginSource(client=str(n)) for n in range(random.choice((0, 0, 2)))]
     timeout = random.choice((2.0, TIMEOUT))
     await overload(node, random, askers, random.uniform(2, 3), seconds, timeout=timeout)
     results = [each.result for each in node.outcomes]
@@ -98,7 +98,7 @@ async def test_an_overloaded_node_serves_at_its_capacity(autojump_clock, seed):
 
 async def test_clients_whose_short_timeout_is_unknown_are_served(autojump_clock):
     node = Node(0.1)
-    await overload(node, Random(0), [Asker(network="a")], 2, 20, hangs_up=2)
+    await overload(node, Random(0), [LoginSource(network="a")], 2, 20, hangs_up=2)
     assert sum(each.result == "served" for each in node.outcomes if each.began > 10) >= 90
 
 
@@ -106,7 +106,7 @@ async def test_a_burst_may_use_the_whole_timeout(autojump_clock):
     node = Node(0.06)
     async with trio.open_nursery() as nursery:
         for _ in range(80):
-            nursery.start_soon(node.log_in, Asker(network="a"))
+            nursery.start_soon(node.log_in, LoginSource(network="a"))
     assert {each.result for each in node.outcomes} == {"served"}
 
 
@@ -114,16 +114,16 @@ async def test_a_burst_of_unexpectedly_slow_checks_does_not_time_out(autojump_cl
     node = Node(1.0)
     async with trio.open_nursery() as nursery:
         for _ in range(20):
-            nursery.start_soon(node.log_in, Asker(network="a"))
+            nursery.start_soon(node.log_in, LoginSource(network="a"))
     assert sorted(each.result for each in node.outcomes) == ["rejected"] * 14 + ["served"] * 6
 
 
 async def test_a_flood_of_guesses_leaves_room_for_others(autojump_clock):
-    node, flood = Node(0.1), [Asker(network=str(n)) for n in range(10)]
+    node, flood = Node(0.1), [LoginSource(network=str(n)) for n in range(10)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(overload, node, Random(0), flood, 3, 25, is_right=False))
         await trio.sleep(2 * login_queue.BURST)
-        for asker in [Asker(network="new"), Asker(client="app")] * 3:
+        for asker in [LoginSource(network="new"), LoginSource(client="app")] * 3:
             assert await node.log_in(asker, timeout=0.8 if asker.client else TIMEOUT) == "served"
 
 

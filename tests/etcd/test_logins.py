@@ -75,7 +75,7 @@ async def doors(directory, *, needs_login=True):
         for host in await cluster.followers():
             await until(lambda host=host: host.node.feature_level >= features.RELEASE_0_3)
             api = Api(host.node, reload=bool)
-            api.leases._keeper.boot_clock = trio.current_time
+            api.leases._renewer.boot_clock = trio.current_time
             port = Port(scheduler, api, Etcd(plaintext_needs_login=needs_login), directory)
             scheduler.in_task(port.serve)
             server = await stack.enter_async_context(Server(scheduler, listener=port.listener))

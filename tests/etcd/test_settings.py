@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftd.api.endpoints import Endpoint
 from raftd.config.config import ConfigError, load
-from raftd.config.settings import Wrong
+from raftd.config.settings import InvalidSetting
 from raftd.config.urls import parse_url
 from raftd.etcd.cluster import client_urls
 from raftd.http.connection import Client
@@ -52,7 +52,7 @@ def test_mistakes_are_explained(tmp_path, table, problem):
 
 @given(st.sampled_from(["", "http://", "https://["]), st.text("a1.:]/ é\0"), st.integers(0, 70_000))
 def test_any_text_is_a_url_or_wrong(start, host, port):
-    with suppress(Wrong):
+    with suppress(InvalidSetting):
         url = parse_url(f"{start}{host}:{port}")
         assert parse_url(str(url)) == url
 

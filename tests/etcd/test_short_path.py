@@ -18,7 +18,7 @@ from raftd.etcd.messages import pb
 from raftd.etcd.operations import assign_of
 from raftd.etcd.short import ShortPath
 from raftd.http.connection import UNSENT_BYTES
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv import reading, transacting
 from tests.etcd.clients import BY_NAME
 from tests.etcd.test_logins import cheap_hashes, doors  # noqa: F401
@@ -124,9 +124,7 @@ async def write_both_ways(port, method, request):
         patches.setattr(node, "propose", record)
         found = await outcomes(port, method, [request])
     with long_path() as patches:
-        patches.setattr(
-            node, "propose", lambda body, **_: Promise.done(proposed.pop(body).result())
-        )
+        patches.setattr(node, "propose", lambda body, **_: Future.done(proposed.pop(body).result()))
         assert await outcomes(port, method, [request]) == found, request
     assert not proposed
 

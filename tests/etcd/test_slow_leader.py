@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from raftd.raft.state import Settings
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from tests.etcd.virtual import served
 
 SHORT_TIMEOUTS = Settings(election_timeout=(0.14, 0.28), heartbeat_interval=0.03)
@@ -75,7 +75,7 @@ async def test_a_renewal_may_take_longer_than_a_third_of_the_ttl(autojump_clock,
 
 async def test_a_grant_succeeds_although_its_renewal_fails(autojump_clock, port):
     leader = await port.cluster.leader()
-    leader.node.leases.handle_keep_alive = lambda *_: Promise()
+    leader.node.leases.handle_keep_alive = lambda *_: Future()
     delay(port, leader, responses=0.7)
     assert 24 <= await checked_ttl(port, leader, "LeaseGrant", ID=7, TTL=30) < 30
 

@@ -94,7 +94,7 @@ async def port_of(cluster, host, directory):
     """Open an etcd port on a running node."""
     async with Scheduler().open() as scheduler:
         api = Api(host.node, reload=bool)
-        api.leases._keeper.boot_clock = trio.current_time
+        api.leases._renewer.boot_clock = trio.current_time
         await api.endpoints.until_upgraded()
         port = Port(scheduler, api, Etcd(), directory)
         scheduler.in_task(port.serve)

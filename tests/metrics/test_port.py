@@ -9,7 +9,7 @@ import trio
 from raftd.api.access import DAEMON
 from raftd.api.metrics.families import HELP
 from raftd.config.metrics import CHECKS, Metrics
-from raftd.config.settings import Wrong
+from raftd.config.settings import InvalidSetting
 from raftd.metrics.port import Port
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import disks
@@ -157,7 +157,7 @@ def test_the_setting():
     check = CHECKS["listen"]
     assert check("[::1]:9723") == check(["http://[::1]:9723/"]) != check("") == check([])
     for wrong in (9723, True, ":9723", "host", "https://a:1", "tcp://a:1", ["a:1", "a:1"], [""]):
-        with pytest.raises(Wrong, match=r".; use "):
+        with pytest.raises(InvalidSetting, match=r".; use "):
             check(wrong)
 
 

@@ -16,7 +16,7 @@ from raftd.node.core import NodeSettings
 from raftd.node.node import Node
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role, Settings
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -34,7 +34,7 @@ NOON = 1_763_900_000.0
 """Of the wall clocks, when trio's says 0."""
 CLUSTER_ID = b"cluster-of-tests"
 
-Handler = Callable[[bytes, str | None], Promise[bytes | None]]
+Handler = Callable[[bytes, str | None], Future[bytes | None]]
 
 
 class Weather:
@@ -124,16 +124,16 @@ class Port:
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         del bulk
         if (self._name, peer) not in self._network.dialled:
-            return Promise.failed(Unreachable(f"no address of {peer} is known", sent=False))
-        answer: Promise[bytes] = Promise()
+            return Future.failed(Unreachable(f"no address of {peer} is known", sent=False))
+        answer: Future[bytes] = Future()
         self._network.nursery.start_soon(self._answer, answer, peer, request, timeout)
         return answer
 
     async def _answer(
-        self, answer: Promise[bytes], peer: str, request: bytes, timeout: float
+        self, answer: Future[bytes], peer: str, request: bytes, timeout: float
     ) -> None:
         try:
             answer.set(await self._call(peer, request, timeout))

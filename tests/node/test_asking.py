@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
 from raftd.node.requests.asking import ask
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import DrainRequest, DrainResponse, FailedResponse, ReportRequest
 from tests.node.cluster import Host, running
@@ -26,11 +26,11 @@ class Answering:
 
     def call(
         self, peer: str, message: AnyMessage, timeout: float, *, bulk: bool = False
-    ) -> Promise[AnyMessage]:
+    ) -> Future[AnyMessage]:
         del peer, message, timeout, bulk
         if isinstance(self._answer, Exception):
-            return Promise.failed(self._answer)
-        return Promise.done(self._answer)
+            return Future.failed(self._answer)
+        return Future.done(self._answer)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import trio
 
 from raftd.node.admin import clocks
 from raftd.node.clock import INTERVAL, TOLERANCE, Clock
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import ReportRequest
 from raftd.workloads.clocks import agreed_ms, majority_bounds
 from tests.node.cluster import NOON, running
@@ -79,7 +79,7 @@ async def test_followers_ask_on_demand_and_do_not_wait_for_a_silent_voter(
         assert sum(isinstance(each, ReportRequest) for each in asked) == 2
         assert node.core.clock.now() == pytest.approx(NOON + trio.current_time(), abs=1)
 
-        monkeypatch.setattr(silent.node.status_view, "handle_report", lambda _: Promise())
+        monkeypatch.setattr(silent.node.status_view, "handle_report", lambda _: Future())
         wrong.clock_error = 0
         with trio.fail_after(0.2):
             await clocks.refresh(node.core, node.peers)

@@ -8,7 +8,7 @@ import trio
 
 from raftctl.explain.leaders import changes
 from raftctl.explain.records import Records
-from raftd.node.events.event import MAX_EVENTS, Event
+from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import FILE_BYTES, SLOT_BYTES, EventFile
 from raftd.node.events.recorder import MAX_REPEATS
 from tests.node.cluster import running
@@ -113,7 +113,7 @@ async def test_flapping_follower_neither_blames_the_leader_nor_fills_the_record(
 def test_file_keeps_the_newest_events_and_survives_damage(tmp_path):
     file = EventFile(tmp_path / "events", b"ids")
     assert file.read() == []
-    events = [(number, Event("leader", 1, number)) for number in (0, 1, 2, MAX_EVENTS)]
+    events = [(number, RecordedEvent("leader", 1, number)) for number in (0, 1, 2, MAX_EVENTS)]
     file.write(events)
     assert file.read() == events[1:]
     assert EventFile(file.path, b"other ids").read() == []
@@ -122,5 +122,5 @@ def test_file_keeps_the_newest_events_and_survives_damage(tmp_path):
     data[SLOT_BYTES + 5] ^= 1
     file.path.write_bytes(data[: 3 * SLOT_BYTES + 7])
     assert file.read() == events[2:]
-    file.write([(MAX_EVENTS + 1, Event("failed", 1, 1, text="\N{SNOWMAN}" * 200))])
+    file.write([(MAX_EVENTS + 1, RecordedEvent("failed", 1, 1, text="\N{SNOWMAN}" * 200))])
     assert [event.kind for _, event in file.read()] == ["leader", "leader", "failed"]

@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 from raftd.node.peers.peers import PeerRefused
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Certified
 from raftd.wire import codec
@@ -87,7 +87,7 @@ async def test_nodes_that_were_restored_differently(
             assert reason in answer.reason
         refusal = RefusedResponse("you are not in this cluster")
         data = codec.encode(msgspec.structs.replace(message, cluster_id=bytes(16), message=refusal))
-        cluster.network.handlers["n2"] = lambda *_: Promise.done(data)
+        cluster.network.handlers["n2"] = lambda *_: Future.done(data)
         with pytest.raises(Unreachable):
             await cluster["n1"].node.peers.call("n2", ReportRequest(), 1)
         assert reason in cluster["n1"].node.peers.refused["n2"]
@@ -156,7 +156,7 @@ async def test_a_request_may_be_done_though_its_answer_is_for_another_node_id(
         replies = [ReportResponse(b""), RefusedResponse("no")]
         for reply, error in zip(replies, (Unreachable, PeerRefused), strict=True):
             data = codec.encode(msgspec.structs.replace(answer, message=reply))
-            cluster.network.handlers["n2"] = lambda *_, data=data: Promise.done(data)
+            cluster.network.handlers["n2"] = lambda *_, data=data: Future.done(data)
             with pytest.raises(error):
                 await cluster["n1"].node.peers.call("n2", ReportRequest(), 1)
 
@@ -235,13 +235,13 @@ async def test_the_answer_of_another_membership_counts_for_nothing(
         cluster.network.isolate("n2", cluster.names)
         await trio.sleep(1)
 
-        def another_n2(data: bytes, certified: str | None) -> Promise[bytes | None]:
+        def another_n2(data: bytes, certified: str | None) -> Future[bytes | None]:
             del certified
             request = codec.decode(data)
             assert isinstance(request.message, RequestVoteRequest)
             vote = RequestVoteResponse(1, vote_granted=True, request_id=request.message.request_id)
             answer = msgspec.structs.replace(genuine(cluster), node_id=newer, message=vote)
-            return Promise.done(codec.encode(answer))
+            return Future.done(codec.encode(answer))
 
         cluster.network.heal()
         cluster.network.handlers["n2"] = another_n2

@@ -20,7 +20,7 @@ from raftd.errors import Busy, Trimmed
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import SnapshotMetadata
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import database
 from raftd.state_machine.kv import history, leases
 from raftd.state_machine.kv.commands import Delete, Put, Trim, Txn
@@ -199,7 +199,7 @@ async def test_watchers_are_woken_although_the_node_was_too_busy_at_first(
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         with Watches(host.node).watch(b"k", caller=Caller(0)) as watch:
-            monkeypatch.setattr(host.node, "read", lambda *_, **__: Promise.failed(Busy()))
+            monkeypatch.setattr(host.node, "read", lambda *_, **__: Future.failed(Busy()))
             now = await put(host, "k")
             await trio.sleep(1)
             monkeypatch.undo()

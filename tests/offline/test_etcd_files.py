@@ -17,7 +17,7 @@ from raftd.offline.etcd.importing import EtcdSource
 from raftd.offline.founding import MAX_FIRST_INDEX
 from raftd.state_machine import copies
 from raftd.state_machine.kv.tables import KeyValueTables
-from raftd.storage.backup import NoBackup
+from raftd.storage.backup import InvalidBackup
 
 PAGE = 512
 
@@ -97,7 +97,7 @@ def test_damage_under_a_right_checksum_gives_a_valid_state_or_a_refusal(tmp_path
         state.unlink(missing_ok=True)
         try:
             EtcdSource(file, {}, keep_leases=seed % 4 > 0).write_state(MAX_FIRST_INDEX, state)
-        except NoBackup:
+        except InvalidBackup:
             outcomes["refused"] += 1
         else:
             assert copies.verify(state, KeyValueTables()) == MAX_FIRST_INDEX - 1

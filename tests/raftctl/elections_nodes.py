@@ -92,7 +92,7 @@ class Nodes:
 
     def _serve(self, name):
         api = self._apis[name] = Api(self.cluster[name].node, reload=bool)
-        api.leases._keeper.boot_clock = self._clock
+        api.leases._renewer.boot_clock = self._clock
         self._methods = {}
 
     def restart(self, name, away_s, *, is_planned=True):
@@ -261,7 +261,7 @@ class _Stream:
                 if method.needs_task:
                     answer = await answer
                 if isinstance(answer, Later):
-                    answer = answer.reply(await answer.answer.promise)
+                    answer = answer.reply(await answer.answer.future)
                 self._send(message.encode({"parameters": answer}))
         except Exception as error:
             self._send(message.encode_error(method.failure(error)))

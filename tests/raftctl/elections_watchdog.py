@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 
 from raftctl.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
-from raftctl.fence.files import KeeperFiles
-from raftctl.fence.keeper import TURN_S, Keeper
+from raftctl.fence.files import WatchdogFiles
+from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 from tests.raftctl.elections_host import dawdle
 
 
-class Watchdog(KeeperFiles):
+class Watchdog(WatchdogFiles):
     """The device, and the keeper's process with its files."""
 
     shortest_s = SHORT_TIMEOUT_S
@@ -45,7 +45,7 @@ class Watchdog(KeeperFiles):
         self._fires_at = math.inf
 
     def _keep(self):
-        keeper = Keeper(self, self, self._now)
+        keeper = WatchdogFeeder(self, self, self._now)
         while keeper.turn(must_end=self.must_end):
             self.process.sleep(TURN_S)
         self.said = b""

@@ -8,10 +8,10 @@ import random
 import pytest
 
 from raftctl.address import deadline
-from raftctl.address.keeper import Keeper
+from raftctl.address.keeper import AddressMaintainer
 from raftctl.elect.files import Files, Memory
 from raftctl.elect.settings import Settings
-from raftctl.elect.unit_set import Member
+from raftctl.elect.unit_set import SetUnit
 from raftctl.margins import Margins
 from raftctl.plain_files import overwrite
 from tests.raftctl.elections import UNIT, Process, make_world
@@ -22,7 +22,7 @@ from tests.raftctl.test_election_care import hold, resume
 __all__ = ["make_world"]
 
 NAME = "192.0.2.10/24"
-SET = [Member(UNIT, "elected"), Member(ADDRESS, "address")]
+SET = [SetUnit(UNIT, "elected"), SetUnit(ADDRESS, "address")]
 SHORT = Margins(2.4, 0)
 
 
@@ -86,7 +86,7 @@ def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):
     refused.save([], {UNIT: SET})
     refused.retire()
     assert deadline_in(tmp_path) == pytest.approx(99.92)
-    files.save([SET[0], Member(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")], {})
+    files.save([SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")], {})
     files.remember(Memory(7, 101, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     assert deadline_in(tmp_path, "192.0.2.11/24/br-0") == pytest.approx(100.92)
@@ -131,7 +131,7 @@ class AddressProcess(Host):
         while True:
             self.has_address = False
             process.sleep(1e6, lambda: machine.has_address)
-            self.keeper = Keeper(PLACE, self, self, self.warnings.append, self.time_left)
+            self.keeper = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
             while machine.has_address:
                 self.now = machine.world.now
                 due = self.keeper.turn(self.now, has_news=False)

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 import pytest
 
 from raftctl.address.interface import Place
-from raftctl.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, Keeper
+from raftctl.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, AddressMaintainer
 from raftctl.address.kernel import LIFETIME_S, Kernel, Link
 from raftctl.address.name import Address
 from raftctl.address.neighbours import Neighbours
@@ -35,7 +35,7 @@ class Host(Kernel, Neighbours):
         self.deadline = math.inf
         self.stalls_in = ""
         """The call that takes until after the deadline."""
-        self.keeper = Keeper(PLACE, self, self, self.warnings.append, self.time_left)
+        self.keeper = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
         self.due = self.now
 
     def run(self, seconds: float) -> None:

@@ -18,7 +18,7 @@ import pytest
 
 from raftctl.elect import files, settings
 from raftctl.elect.host import Host
-from raftctl.elect.queue import Place, Queue
+from raftctl.elect.queue import Queue, QueuePlace
 from raftctl.elect.unit import Unit, full_name, read, service_for
 from raftd.workloads.status import Status
 from tests.client.answers import base64
@@ -251,7 +251,7 @@ def queue(store: Store) -> Iterator[Queue]:
     queue.close()
 
 
-class Held(Place):
+class Held(QueuePlace):
     def __init__(self) -> None:
         self.state = Status.WAITS
 

@@ -15,15 +15,15 @@ from raftctl.elect.clients import clients_in
 from raftctl.elect.foreign import FIRST_LOOK_S, RECHECK_S, Foreign
 from raftctl.elect.processes import stop_commands
 from raftctl.elect.unit import Unit
-from raftctl.elect.unit_set import Member, discover
+from raftctl.elect.unit_set import SetUnit, discover
 from tests.raftctl.elections_host import FakeProbe
 from tests.raftctl.test_elect_sets import APP, graph
 
 SLICE = "machine-app.slice"
 PARENT = f"--cgroup-parent={SLICE}"
-ALONE = [Member(APP, "elected", group=f"/system.slice/{APP}")]
-WITH_SLICE = [*ALONE, Member(SLICE, "part", group=f"/machine.slice/{SLICE}")]
-IN_SLICE = [Member(APP, "elected", group=f"/machine.slice/{SLICE}/{APP}"), WITH_SLICE[1]]
+ALONE = [SetUnit(APP, "elected", group=f"/system.slice/{APP}")]
+WITH_SLICE = [*ALONE, SetUnit(SLICE, "part", group=f"/machine.slice/{SLICE}")]
+IN_SLICE = [SetUnit(APP, "elected", group=f"/machine.slice/{SLICE}/{APP}"), WITH_SLICE[1]]
 
 
 class Host(SimpleNamespace):

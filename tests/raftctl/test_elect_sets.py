@@ -9,7 +9,7 @@ from raftctl.elect.files import Files, Memory
 from raftctl.elect.unit import Unit, read
 from raftctl.elect.unit_set import (
     Graph,
-    Member,
+    SetUnit,
     comparable,
     discover,
     further_locks,
@@ -90,7 +90,7 @@ def test_an_address_has_the_same_lock_with_and_without_its_interface():
 def test_two_names_of_one_address_share_a_lock_and_are_refused_on_one_host(one, other, are_same):
     one, other = (f"raftd-address@{each}.service" for each in (one, other))
     assert bool(lock_names(one) & lock_names(other)) == are_same
-    verdict = judge(graph(), one, {other: [Member(other, "elected")]})
+    verdict = judge(graph(), one, {other: [SetUnit(other, "elected")]})
     assert ("are the same address" in str(verdict.refusal)) == are_same
 
 
@@ -101,14 +101,14 @@ def test_a_set_is_compared_with_other_hosts_by_the_names_that_earlier_releases_r
 
 @pytest.mark.parametrize("other, strays", [("active", []), ("inactive", [IP_ETH1])])
 def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, strays):
-    others = {"b.service": [Member("b.service", "elected"), Member(IP, "address")]}
+    others = {"b.service": [SetUnit("b.service", "elected"), SetUnit(IP, "address")]}
     verdict = judge(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
     assert "both need" in str(verdict.refusal)
     assert [each.name for each in (*verdict.members, *verdict.strays)] == [APP, *strays]
 
 
 def test_an_address_must_not_move_by_itself_and_with_a_unit():
-    verdict = judge(graph(f"{APP} pulls {IP}"), APP, {IP: [Member(IP, "elected")]})
+    verdict = judge(graph(f"{APP} pulls {IP}"), APP, {IP: [SetUnit(IP, "elected")]})
     assert "disable --now raftd-elect@raftd-address@192.0.2.10-24` on all" in str(verdict.refusal)
 
 
@@ -146,10 +146,10 @@ def test_the_next_process_finds_the_lease_also_that_of_release_0_1(tmp_path):
 def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):
     (tmp_path / "run/raftd-elect").mkdir(parents=True)
     first, second = Files(APP, str(tmp_path)), Files("b.service", str(tmp_path))
-    members = [Member(APP, "elected"), Member(IP, "address", group="/x")]
+    members = [SetUnit(APP, "elected"), SetUnit(IP, "address", group="/x")]
     first.register()
     assert first.save(members, {})
-    assert not second.save([Member(IP, "address")], {})
+    assert not second.save([SetUnit(IP, "address")], {})
     assert second.other_sets() == {APP: members}
 
 

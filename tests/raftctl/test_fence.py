@@ -18,8 +18,8 @@ import pytest
 from raftctl.exit_codes import ExitCode
 from raftctl.fence.device import TIMEOUT_S, Device
 from raftctl.fence.drivers import IPMI, Unfit, find, load
-from raftctl.fence.files import FenceFiles, KeeperFiles
-from raftctl.fence.keeper import GRACE_S, TURN_S, Keeper
+from raftctl.fence.files import FenceFiles, WatchdogFiles
+from raftctl.fence.keeper import GRACE_S, TURN_S, WatchdogFeeder
 from raftctl.margins import FENCE_S
 from raftd.client.leases import boot_time
 from tests.system.waiting import wait_until
@@ -45,7 +45,7 @@ def test_the_agent_kills_a_set_when_the_keeper_calls_it_late():
 
 def test_a_new_keeper_does_not_even_open_the_device_while_a_set_is_late(top, fifo):
     agent, device = FenceFiles("app.service", str(top)), Device("dog", str(top))
-    keeper = Keeper(device, KeeperFiles(str(top)), lambda: 100)
+    keeper = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: 100)
     agent.save_fence(107.9)
     assert keeper.turn(must_end=True)
     assert (device.path, keeper.late) == ("", {"app.service"})
@@ -88,7 +88,7 @@ def driver(top, monkeypatch):
 def test_the_timeout_is_shortened_as_far_as_the_driver_allows(top, driver, least_s, shortest_s):
     driver.least_s = least_s
     agent = FenceFiles("app.service", str(top))
-    keeper = Keeper(Device("dog", str(top)), KeeperFiles(str(top)), lambda: 100)
+    keeper = WatchdogFeeder(Device("dog", str(top)), WatchdogFiles(str(top)), lambda: 100)
     for until, timeout_s in ((111, shortest_s), (112, 5), (111, shortest_s), (None, 5)):
         agent.save_fence(until)
         keeper.turn(must_end=False)
@@ -157,17 +157,21 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
     command = [sys.executable, "-c", program]
     with subprocess.Popen(command) as keeper:
         try:
-            wait_until(agent.has_keeper, "the keeper")
+            wait_until(agent.has_watchdog_daemon, "the keeper")
             assert subprocess.run(command, check=False).returncode == 6
             agent.save_fence(boot_time())
             wait_until(agent.reset_ms, "the note")
             agent.save_fence(boot_time() + 1000)
             wait_until(lambda: not note.exists(), "the end of the note")
             keeper.terminate()
-            wait_until(agent.keeper_is_stopping, "its word")
+            wait_until(agent.watchdog_daemon_is_stopping, "its word")
             assert b"V" not in fifo.read()
             agent.save_fence(None)
-            assert (keeper.wait(), fifo.read()[-1:], agent.has_keeper()) == (0, b"V", False)
+            assert (keeper.wait(), fifo.read()[-1:], agent.has_watchdog_daemon()) == (
+                0,
+                b"V",
+                False,
+            )
         finally:
             keeper.kill()
 

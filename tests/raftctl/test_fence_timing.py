@@ -11,7 +11,7 @@ import random
 import pytest
 
 from raftctl.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
-from raftctl.fence.keeper import TURN_S, Keeper
+from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 from raftctl.margins import Margins
 from tests.raftctl.elections import make_world
 from tests.raftctl.test_election_care import three
@@ -45,14 +45,14 @@ class Host:
         self._timeout_s = TIMEOUT_S
 
     def run(self):
-        keeper = Keeper(self, self, self._clock)
+        keeper = WatchdogFeeder(self, self, self._clock)
         try:
             while self.now < 3 * UNTIL:
                 if self.now >= self.killed_at:
                     self.killed_at = math.inf
                     self.feed(self._timeout_s)  # the kernel does that when it closes the file
                     self._sleep(self.chance.uniform(0.05, 0.7))
-                    keeper = Keeper(self, self, self._clock)
+                    keeper = WatchdogFeeder(self, self, self._clock)
                 keeper.turn(must_end=False)
                 self._sleep(TURN_S if self.now < self.freezes_at else 3 * UNTIL)
         except Reset:

@@ -12,7 +12,7 @@ import pytest
 from raftctl.encoding import wire
 from raftctl.explain import outages
 from raftctl.explain.causes import Cause
-from raftctl.explain.leaders import Change
+from raftctl.explain.leaders import LeaderChange
 from raftctl.explain.records import Records
 from raftd.errors import CallFailed
 from raftd.workloads.keys import UNITS
@@ -178,7 +178,7 @@ def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
 def test_an_unrecorded_stop_includes_the_time_without_a_leader(
     monkeypatch, cause, no_writes_ms, words
 ):
-    election = Change(2, "b", 8_999_000, "c", 1, Cause(cause, ("c",), ""), no_writes_ms)
+    election = LeaderChange(2, "b", 8_999_000, "c", 1, Cause(cause, ("c",), ""), no_writes_ms)
     assert words in unrecorded_stop(monkeypatch, elections=[election])
 
 

@@ -14,7 +14,7 @@ import pytest
 from raftctl.commands import reboot
 from raftctl.failure import Failure
 from raftctl.reboot import window
-from raftctl.reboot.this_host import Host
+from raftctl.reboot.this_host import RebootHost
 from tests.raftctl import canned
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.fake_daemon import Error, FakeDaemon
@@ -24,7 +24,7 @@ NEEDED = ("reboot", "--when-needed")
 NIGHTS = (*NEEDED, "--window", "02:00-05:00")
 
 
-class Cluster(Host):
+class Cluster(RebootHost):
     """The host of node1, with a clock that moves only when it sleeps, and the key raftd/reboot.
 
     `done` has what happened to the host and to the key, in order. `later` is called when the host
@@ -99,7 +99,7 @@ class Cluster(Host):
     def needs_reboot(self) -> bool:
         return self.needed
 
-    def is_alone(self) -> bool:
+    def try_lock(self) -> bool:
         return self.alone
 
     def is_installing(self) -> bool:
@@ -114,7 +114,7 @@ class Cluster(Host):
     def busy_services(self):
         return self.services
 
-    def comes_back(self) -> bool:
+    def is_timer_enabled(self) -> bool:
         return self.enabled
 
     def failing_check(self) -> str | None:

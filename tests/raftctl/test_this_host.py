@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from raftctl.reboot import this_host
-from raftctl.reboot.this_host import Host
+from raftctl.reboot.this_host import RebootHost
 
 
 @pytest.fixture
 def checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     directory = tmp_path / "healthy.d"
     monkeypatch.setattr(this_host, "CHECKS", directory)
-    assert Host().failing_check() is None, "there need be no checks"
+    assert RebootHost().failing_check() is None, "there need be no checks"
     directory.mkdir()
     return directory
 
@@ -34,10 +34,10 @@ def test_checks_run_in_order_until_one_fails(
     for name, status in (("30-third.sh", 0), ("20-second", 3), ("10-first", 0)):
         write(checks / name, f"#!/bin/sh\necho {name}\nexit {status}\n")
     write(checks / "10-first.dpkg-old", "#!/bin/sh\nexit 1\n")
-    assert Host().failing_check() == f"{checks}/20-second exited with status 3"
+    assert RebootHost().failing_check() == f"{checks}/20-second exited with status 3"
     assert capfd.readouterr() == ("", "10-first\n20-second\n")
     write(checks / "20-second", "#!/bin/sh\n")
-    assert Host().failing_check() is None
+    assert RebootHost().failing_check() is None
 
 
 @pytest.mark.system
@@ -52,7 +52,7 @@ def test_a_check_that_cannot_run_has_failed(
     checks: Path, text: str, mode: int, problem: str
 ) -> None:
     write(checks / "web", text, mode)
-    assert f"{checks}/web {problem}" in (Host().failing_check() or "")
+    assert f"{checks}/web {problem}" in (RebootHost().failing_check() or "")
 
 
 @pytest.mark.system
@@ -67,15 +67,15 @@ def test_a_host_knows_that_it_reboots(
     for program, answer in (("busctl", logind), ("systemctl", systemd)):
         write(tmp_path / "reboot" / program, f"#!/bin/sh\necho {answer}\n")
     monkeypatch.setenv("PATH", f"{tmp_path}/reboot")
-    assert Host().is_stopping() is expected
+    assert RebootHost().is_stopping() is expected
 
 
 def test_only_one_raftctl_works_on_a_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(this_host, "_LOCK", tmp_path / "lock")
-    first, second = Host(), Host()
-    assert [first.is_alone(), first.is_alone(), second.is_alone()] == [True, True, False]
+    first, second = RebootHost(), RebootHost()
+    assert [first.try_lock(), first.try_lock(), second.try_lock()] == [True, True, False]
     os.close(first._files[this_host._LOCK])
-    assert second.is_alone()
+    assert second.try_lock()
 
 
 @pytest.mark.system
@@ -84,14 +84,14 @@ def test_apt_is_noticed_and_cannot_begin_later(
 ) -> None:
     lock = tmp_path / "lock-frontend"
     monkeypatch.setattr(this_host, "_PACKAGES", lock)
-    assert not Host().is_installing(), "there is no dpkg"
+    assert not RebootHost().is_installing(), "there is no dpkg"
     lock.touch()
     apt = (
         "import fcntl, sys; file = open(sys.argv[1], 'r+');"
         " fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB); print(flush=True); sys.stdin.read()"
     )
     command = [sys.executable, "-c", apt, str(lock)]
-    host = Host()
+    host = RebootHost()
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdout is not None
         assert other.stdout.readline()

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftctl import answers, table, text, units
+from raftctl import answers, formats, table, text
 from raftctl.table import Cell, Column
 from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
 
@@ -69,7 +69,7 @@ def test_wide_and_combining_characters_have_their_width_on_the_terminal() -> Non
     ],
 )
 def test_durations_have_readable_units(milliseconds: int, shown: str) -> None:
-    assert units.duration(milliseconds) == shown
+    assert formats.duration(milliseconds) == shown
 
 
 @pytest.mark.parametrize(
@@ -85,22 +85,22 @@ def test_durations_have_readable_units(milliseconds: int, shown: str) -> None:
     ],
 )
 def test_sizes_have_readable_units(count: int, shown: str) -> None:
-    assert units.size(count) == shown
+    assert formats.size(count) == shown
 
 
 def test_moments_are_local_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     moment = 1_763_900_000_007
-    assert units.moment(moment) == "2025-11-23T13:13:20+01:00"
-    assert units.moment(moment, precise=True) == "2025-11-23T13:13:20.007+01:00"
+    assert formats.moment(moment) == "2025-11-23T13:13:20+01:00"
+    assert formats.moment(moment, precise=True) == "2025-11-23T13:13:20.007+01:00"
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
-    assert units.moment(moment) == "2025-11-23T12:13:20Z"
+    assert formats.moment(moment) == "2025-11-23T12:13:20Z"
 
 
 def test_a_time_beyond_the_calendar_is_shown_in_milliseconds() -> None:
-    assert units.moment(2**63 - 1) == f"{2**63 - 1} ms"
+    assert formats.moment(2**63 - 1) == f"{2**63 - 1} ms"
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_a_time_beyond_the_calendar_is_shown_in_milliseconds() -> None:
     ],
 )
 def test_a_writer_is_shown_as_user_and_node(uid: int | None, node: str | None, shown: str) -> None:
-    assert units.who(uid, node) == shown
+    assert formats.who(uid, node) == shown
 
 
 def test_wrapping_breaks_lines_between_words_and_long_words_anywhere() -> None:

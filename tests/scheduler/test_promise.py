@@ -1,4 +1,4 @@
-"""raftd.scheduler.promise: nothing that a promise has outlives those who wait for it."""
+"""raftd.scheduler.future: nothing that a promise has outlives those who wait for it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 
 
 class Large:
@@ -28,11 +28,11 @@ def no_collector() -> Iterator[None]:
 
 
 async def ask_for_the_result() -> None:
-    Promise.failed(Failure()).result()
+    Future.failed(Failure()).result()
 
 
 async def wait() -> None:
-    await Promise.failed(Failure())
+    await Future.failed(Failure())
 
 
 @pytest.mark.usefixtures("no_collector")
@@ -54,9 +54,9 @@ async def test_a_failure_makes_no_cycle(fail: Callable[[], Awaitable[None]]) -> 
 def test_who_was_called_back_is_let_go() -> None:
     held = Large()
     reference = weakref.ref(held)
-    promise: Promise[int] = Promise()
+    promise: Future[int] = Future()
 
-    def called(_: Promise[int], held: Large = held) -> None:
+    def called(_: Future[int], held: Large = held) -> None:
         seen.append(held is not None)
 
     seen: list[bool] = []

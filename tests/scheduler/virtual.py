@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from raftd.scheduler.promise import Promise, Work
+from raftd.scheduler.future import Future, Work
 from raftd.scheduler.scheduler import Scheduler
 
 T = TypeVar("T")
@@ -25,8 +25,8 @@ class VirtualScheduler(Scheduler):
         super().__init__()
         self.run = run or in_place
 
-    def in_thread(self, function: Callable[..., T], *args: object) -> Promise[T]:
-        promise: Promise[T] = Work()
+    def in_thread(self, function: Callable[..., T], *args: object) -> Future[T]:
+        promise: Future[T] = Work()
 
         async def work() -> None:
             try:

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.membership import must_go
+from raftd.raft.membership import must_step_down
 from raftd.raft.state import HardState, Recovered, Role
 from raftd.raft.update import Update
 from raftd.state_machine.replay import ID_IN_RECORD
@@ -277,7 +277,7 @@ class Checker:
         state = process.state
         term = log.term(index)
         # Without a successor, a leader steps down in the step in which it commits its own removal.
-        led = self.leaders.get(state.current_term) is process and must_go(state)
+        led = self.leaders.get(state.current_term) is process and must_step_down(state)
         is_promised = state.promise >= (state.current_term, index)
         if is_promised:
             self._reached("follower commits first")

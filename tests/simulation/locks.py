@@ -21,9 +21,9 @@ import trio
 
 from raftd.api import ttls
 from raftd.api.access import Caller
-from raftd.api.keeper import Keeper
 from raftd.api.leases import Leases
-from raftd.api.sessions import Held, Session
+from raftd.api.renewer import SessionRenewer
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.api.store import Store
 from raftd.errors import CallFailed, LeaseLost
 from raftd.state_machine.kv.commands import (
@@ -71,10 +71,10 @@ class WatchedLeases(Leases):
     def __init__(self, locks: Locks, process: Process) -> None:
         clock, world = process.host.lease_clock, process.world
         super().__init__(process.node, Store(process.node), lambda: clock.local(world.now))
-        self._keeper = WatchedKeeper(locks, process, self._keeper.boot_clock)
+        self._renewer = WatchedRenewer(locks, process, self._renewer.boot_clock)
 
 
-class WatchedKeeper(Keeper):
+class WatchedRenewer(SessionRenewer):
     def __init__(self, locks, process, boot_clock):
         super().__init__(process.node, boot_clock)
         self._locks = locks
@@ -121,7 +121,7 @@ class Locks:
             self._leases[process] = WatchedLeases(self, process)
         return self._leases[process]
 
-    def promise(self, process: Process, held: Held) -> None:
+    def promise(self, process: Process, held: LeaseValidity) -> None:
         """The holder may rely on the lease until then."""
         if held.id in self._given_back and held.is_direct:
             return  # voters that have not applied the revocation may still renew it for a moment

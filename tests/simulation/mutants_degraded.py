@@ -19,7 +19,7 @@ from raftd.node.lag import Lag
 from raftd.node.peers import exchange, peers
 from raftd.node.peers.admission import Admission
 from raftd.node.requests import forwarding
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import ReportResponse
 from tests.simulation import stories_degraded as stories
 from tests.simulation.mutations import mutation
@@ -146,7 +146,7 @@ def back_off_is_hidden_from_old_members(patches):
     def handle_report(self, request):
         if request.vitals or request.probe:
             return original(self, request)
-        return Promise.done(ReportResponse(msgspec.msgpack.encode(self.report())))
+        return Future.done(ReportResponse(msgspec.msgpack.encode(self.report())))
 
     original = patches.set(status.Status, "handle_report", handle_report)
 

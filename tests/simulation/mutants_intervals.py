@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from raftd.api import keeper
+from raftd.api import renewer
 from raftd.api.audience import Audience
 from raftd.api.intervals import Intervals
 from raftd.api.own_writes import OwnWrites
@@ -77,7 +77,7 @@ def remote_progress_too_early(patches):
     story=stories.id_of_an_ended_earlier_session,
 )
 def remote_id_revives_a_session(patches):
-    original = patches.set(keeper, "lost_in", lambda answer: original(replace(answer, chosen=())))
+    original = patches.set(renewer, "lost_in", lambda answer: original(replace(answer, chosen=())))
 
 
 def _unguarded(patches, kind):

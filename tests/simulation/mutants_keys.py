@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftd.node.keys.keys import Keys
-from raftd.node.keys.renewal import Renewal
+from raftd.node.keys.rotation import KeyRotation
 from raftd.node.keys.trusted import Trusted
 from raftd.raft import key_changes, membership
 from raftd.raft.configuration import Token
@@ -33,7 +33,7 @@ def key_shown_after_a_majority(patches):
     async def nobody(self, roster):
         return []
 
-    patches.set(Renewal, "_without", nobody)
+    patches.set(KeyRotation, "_without", nobody)
 
 
 @mutation("a renewal does not wait for tokens", story=stories.renewal_while_a_token_is_open)
@@ -41,7 +41,7 @@ def key_renewed_under_a_token(patches):
     async def none(self):
         return None
 
-    patches.set(Renewal, "_open_token", none)
+    patches.set(KeyRotation, "_open_token", none)
 
 
 @mutation("a new key is only in memory", story=stories.power_loss_after_each_step_of_a_renewal)

@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.api import keeper
 from raftd.api import leases as api
+from raftd.api import renewer
 from raftd.api.access import Caller
 from raftd.api.locks import Locks
-from raftd.api.sessions import Held, Place, Session
+from raftd.api.sessions import LeaseValidity, Place, Session
 from raftd.errors import CallFailed, LeaseLost, NoQuorum
 from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes
@@ -187,14 +187,14 @@ def looks_do_not_scale(patches: Patches) -> None:
     "short sessions are kept alive once a second", story=stories.short_session_and_failing_leaders
 )
 def keep_alives_do_not_scale(patches: Patches) -> None:
-    patches.set(keeper, "tick", lambda ttl_ms: 1.0)
+    patches.set(renewer, "tick", lambda ttl_ms: 1.0)
 
 
 @mutation("a lease is counted from the arrival of the answer", story=stories.slow_answers)
 def lease_counts_from_the_answer(patches: Patches) -> None:
-    async def keep_alive(self: api.Leases, lease: int, **options: Any) -> Held:
+    async def keep_alive(self: api.Leases, lease: int, **options: Any) -> LeaseValidity:
         held = await original(self, lease, **options)
-        return Held.since(self._keeper.boot_clock(), lease, held.ttl_ms)
+        return LeaseValidity.since(self._renewer.boot_clock(), lease, held.ttl_ms)
 
     original = patches.set(api.Leases, "keep_alive", keep_alive)
 
@@ -204,7 +204,7 @@ def session_counts_from_the_answer(patches: Patches) -> None:
     async def tell(self, ids: Sequence[int], _: float, *others: Any) -> None:
         await original(self, ids, self.boot_clock(), *others)
 
-    original = patches.set(keeper.Keeper, "_tell", tell)
+    original = patches.set(renewer.SessionRenewer, "_tell", tell)
 
 
 @mutation("the holder's clock stands still while it sleeps", story=stories.sleeping_leader)
@@ -229,11 +229,11 @@ def waiter_ignores_its_key(patches: Patches) -> None:
 
 @mutation("a resumed session has its full time without a new keep-alive", story=stories.late_resume)
 def resumed_without_a_keep_alive(patches: Patches) -> None:
-    async def resume(self: api.Leases, lease: int, caller: Caller, timeout: float) -> Held:
+    async def resume(self: api.Leases, lease: int, caller: Caller, timeout: float) -> LeaseValidity:
         found = await self._finder.one_of(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, "it is gone")
-        return Held.since(self._keeper.boot_clock(), lease, found.ttl_ms)
+        return LeaseValidity.since(self._renewer.boot_clock(), lease, found.ttl_ms)
 
     patches.set(api.Leases, "_resume", resume)
 

@@ -122,27 +122,27 @@ def change_before_the_no_op(patches: Patches) -> None:
 
 @mutation("the joint configuration is left before it is committed", "membership")
 def leaves_joint_too_early(patches: Patches) -> None:
-    def go_on(state: State, now: float) -> None:
+    def advance(state: State, now: float) -> None:
         if state.configuration.is_joint and state.transfer is None:
             membership._adopt(state, now, changes.last_step(state.configuration))
         original(state, now)
 
-    original = patches.set(membership, "go_on", go_on)
+    original = patches.set(membership, "advance_membership_change", advance)
 
 
 @mutation("a new leader forgets a joint configuration that it inherited (liveness)", "membership")
 def inherited_change_is_not_finished(patches: Patches) -> None:
-    def go_on(state: State, now: float) -> None:
+    def advance(state: State, now: float) -> None:
         index, members = state.configurations[-1]
         if not (members.is_joint and state.log.term(index) != state.current_term):
             original(state, now)
 
-    original = patches.set(membership, "go_on", go_on)
+    original = patches.set(membership, "advance_membership_change", advance)
 
 
 @mutation("a leader that is removed leads on", "membership")
 def removed_leader_stays(patches: Patches) -> None:
-    patches.set(membership, "must_go", lambda state: False)
+    patches.set(membership, "must_step_down", lambda state: False)
 
 
 @mutation("a new member gets no entries until there is another leader (liveness)", "membership")

@@ -17,7 +17,7 @@ from raftd.node.loop import Loop
 from raftd.node.peers.admission import Admission, NotAdmitted
 from raftd.node.peers.exchange import Exchange
 from raftd.node.requests import batches
-from raftd.node.requests.batches import Batches
+from raftd.node.requests.batches import ForwardBatches
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -26,7 +26,7 @@ from raftd.raft.log import Entry
 from raftd.raft.messages import Message
 from raftd.raft.state import LEADER
 from raftd.raft.update import Update
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Call, Scheduler, Timer
 from raftd.state_machine import answers
 from raftd.state_machine.kv.commands import Changed, encode
@@ -76,8 +76,8 @@ def saver_drops_what_gathered(patches: Patches) -> None:
 
 @mutation("a save that has failed counts")
 def failed_save_counts(patches: Patches) -> None:
-    def written(self: Saver, batch: Any, promise: Promise[None]) -> None:
-        original(self, batch, Promise.done(None) if promise.error is not None else promise)
+    def written(self: Saver, batch: Any, promise: Future[None]) -> None:
+        original(self, batch, Future.done(None) if promise.error is not None else promise)
 
     original = patches.set(Saver, "_written", written)
 
@@ -112,7 +112,7 @@ def answer_before_the_apply(patches: Patches) -> None:
 
 @mutation("a read does not wait until its index is applied")
 def read_before_the_apply(patches: Patches) -> None:
-    patches.set(Applier, "when_applied", lambda self, index: Promise.done(None))
+    patches.set(Applier, "when_applied", lambda self, index: Future.done(None))
 
 
 @mutation("nobody waits for the state machine: entries and snapshots overtake each other")
@@ -199,10 +199,10 @@ def earlier_timer_is_not_noticed(patches: Patches) -> None:
 
 @mutation("a batch that has no answer goes back to the queue", "elections")
 def unknown_write_is_sent_again(patches: Patches) -> None:
-    def ask(*args: Any, **kwargs: Any) -> Promise[Any]:
-        answer: Promise[Any] = Promise()
+    def ask(*args: Any, **kwargs: Any) -> Future[Any]:
+        answer: Future[Any] = Future()
 
-        def answered(promise: Promise[Any]) -> None:
+        def answered(promise: Future[Any]) -> None:
             if isinstance(promise.error, OutcomeUnknown):
                 answer.fail(NoQuorum(str(promise.error)))
             else:
@@ -216,11 +216,11 @@ def unknown_write_is_sent_again(patches: Patches) -> None:
 
 @mutation("a refusal counts although the leader was asked before", "elections")
 def late_refusal_counts(patches: Patches) -> None:
-    def answered(self: Batches, batch: Any, answer: Promise[Any]) -> None:
+    def answered(self: ForwardBatches, batch: Any, answer: Future[Any]) -> None:
         batch.is_uncertain = False
         original(self, batch, answer)
 
-    original = patches.set(Batches, "_answered", answered)
+    original = patches.set(ForwardBatches, "_answered", answered)
 
 
 @mutation("a leader accepts a batch of an older term", "elections")
@@ -230,10 +230,10 @@ def batch_of_an_older_term_is_accepted(patches: Patches) -> None:
 
 @mutation("a leader does not remember the last batch of a node", "elections")
 def last_batch_is_forgotten(patches: Patches) -> None:
-    def handle(self: Forwarding, sender: str, request: ForwardRequest) -> Promise[Any]:
+    def handle(self: Forwarding, sender: str, request: ForwardRequest) -> Future[Any]:
         if sender in self._senders:
             self._senders[sender].number = request.number - 1
-        answer: Promise[Any] = original(self, sender, request)
+        answer: Future[Any] = original(self, sender, request)
         return answer
 
     original = patches.set(Forwarding, "handle", handle)
@@ -301,7 +301,7 @@ def inbox_in_the_wrong_order(patches: Patches) -> None:
 
 @mutation("an answered request keeps its place among the calls to a peer")
 def calls_are_not_freed(patches: Patches) -> None:
-    def answered(self: Exchange, peer: str, request_id: int, call: Promise[Any]) -> None:
+    def answered(self: Exchange, peer: str, request_id: int, call: Future[Any]) -> None:
         self._calls[peer] += 1
         original(self, peer, request_id, call)
 

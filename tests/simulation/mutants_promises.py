@@ -2,7 +2,7 @@
 
 import msgspec
 
-from raftd.node.requests.batches import Batches
+from raftd.node.requests.batches import ForwardBatches
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
 from raftd.raft import overlap, promises, read_index
@@ -92,7 +92,7 @@ def keep_alive_without_the_read_rule(patches):
 
 @mutation("a follower relies on its own disk", story=stories.asked_follower_cannot_save)
 def results_are_never_asked_for(patches):
-    patches.set(Batches, "_look", lambda self: None)
+    patches.set(ForwardBatches, "_look", lambda self: None)
 
 
 @mutation("a batch enters the log before an earlier one", story=stories.batch_overtakes_another)
@@ -105,7 +105,7 @@ def predecessor_is_ignored(patches):
 
 @mutation("a batch waits for one that was given up", story=stories.batch_is_given_up)
 def predecessor_for_ever(patches):
-    patches.set(Batches, "_predecessor", lambda self, batch: batch.number - 1)
+    patches.set(ForwardBatches, "_predecessor", lambda self, batch: batch.number - 1)
 
 
 @mutation("there is one round at a time", story=stories.one_round_trip)

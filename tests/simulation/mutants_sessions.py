@@ -11,7 +11,7 @@ has a second protection:
 from msgspec.structs import replace
 
 from raftd.api import leases as api
-from raftd.api.keeper import Keeper
+from raftd.api.renewer import SessionRenewer
 from raftd.node.admin.members import Members
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
@@ -201,12 +201,12 @@ def snapshot_is_no_change(patches):
 def direct_session_counts_from_the_answer(patches):
     late = "lost = lost_in(await answer); await self._tell(ids, self.boot_clock(), 0, lost)"
     told = "await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))"
-    patches.edit(Keeper, "_keep_alive", told, late)
+    patches.edit(SessionRenewer, "_keep_alive", told, late)
 
 
 @mutation("a resumed direct session counts from the responses", story=stories.slow_voters)
 def resumption_counts_from_the_answer(patches):
-    patches.edit(api.Leases, "_renew", "since(sent", "since(self._keeper.boot_clock()")
+    patches.edit(api.Leases, "_renew", "since(sent", "since(self._renewer.boot_clock()")
 
 
 @mutation("a refusal counts as a renewal", story=stories.majority_lacks_the_close)
@@ -216,7 +216,9 @@ def refusal_is_ignored(patches):
 
 @mutation("the voters also renew earlier sessions", story=stories.sessions_across_the_upgrade)
 def path_by_feature_level(patches):
-    patches.edit(Keeper, "_keep_alive", "sessions[0].is_direct", "self._node.feature_level >= 4")
+    patches.edit(
+        SessionRenewer, "_keep_alive", "sessions[0].is_direct", "self._node.feature_level >= 4"
+    )
 
 
 @mutation("a node that hears no responses keeps renewing", story=holders.deaf_holder)
@@ -265,7 +267,7 @@ def losses_wait_for_the_first_read(patches):
 
 @mutation("a node stops without the grace period", story=holders.holders_node_restarts)
 def stop_without_grace(patches):
-    patches.edit(Keeper, "keep_all", "self._graced_until = math.inf", "pass")
+    patches.edit(SessionRenewer, "keep_all", "self._graced_until = math.inf", "pass")
 
 
 @mutation("a voter does not announce its stop", story=holders.both_other_voters_restart)

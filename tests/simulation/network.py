@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from raftd.raft.messages import Request, RequestVoteRequest, RequestVoteResponse
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.state_machine import features
 from raftd.transport.transport import RECEIVERS, Unreachable
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 REFUSED_QUICKLY = 0.5
 """Share of requests to a node that is down whose sender learns of it at once."""
 Vote = RequestVoteRequest | RequestVoteResponse
-Handler = Callable[[bytes, Certified | None], Promise[bytes | None]]
+Handler = Callable[[bytes, Certified | None], Future[bytes | None]]
 
 
 class Call:
@@ -47,7 +47,7 @@ class Call:
         self.to = to
         self.is_bulk = False
         self.request = request
-        self.answer: Promise[bytes] = Promise()
+        self.answer: Future[bytes] = Future()
         self.timer = Timer(bool)
 
     def fail(self, why: str, sent: bool = True) -> None:
@@ -94,7 +94,7 @@ class Port:
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         call = Call(self._process, peer, request)
         call.is_bulk = bulk and b"forward?" not in request
         if peer not in self._peers:
@@ -278,7 +278,7 @@ class Network:
         process.port.receivers -= 1
         handler(call.request, call.shown).when_done(partial(self._answer, process, call))
 
-    def _answer(self, process: Process, call: Call, answer: Promise[bytes | None]) -> None:
+    def _answer(self, process: Process, call: Call, answer: Future[bytes | None]) -> None:
         process.port.receivers += 1
         data = answer.result()
         if data is not None and not process.is_dead:

@@ -29,7 +29,7 @@ from raftd.raft.changes import (
 )
 from raftd.raft.configuration import Configuration, Token
 from raftd.raft.key_changes import RenewKeys
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.storage.disk import DirectoryDamaged, StorageFailed
 from tests.simulation.backups import back_up
 from tests.simulation.host import Host
@@ -72,7 +72,7 @@ class Operators:
             answer = process.order(order, process.node)
             answer.when_done(partial(self._answered, kind))
 
-    def _answered(self, kind: str, answer: Promise[Any]) -> None:
+    def _answered(self, kind: str, answer: Future[Any]) -> None:
         """An administrator may be refused, but not by an accident."""
         if answer.error is None:
             self._world.count(kind)

@@ -12,8 +12,8 @@ from types import ModuleType
 
 import msgspec
 
-from raftd.api import keeper, watches
 from raftd.api import leases as api_leases
+from raftd.api import renewer, watches
 from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
 from raftd.node.core import NodeSettings
@@ -177,7 +177,7 @@ class Plan(msgspec.Struct, frozen=True):
     def _of_grace(self) -> list[tuple[ModuleType, str, float]]:
         clock_error = self.clock_error if self.lockers else lease_times.CLOCK_ERROR
         return [
-            *((module, "GRACE", self.grace) for module in (lease_times, keeper, api_leases)),
+            *((module, "GRACE", self.grace) for module in (lease_times, renewer, api_leases)),
             (voter, "_GRACE", self.grace * (1 + clock_error)),
         ]
 

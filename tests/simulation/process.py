@@ -21,7 +21,7 @@ from raftd.raft.log import Entry
 from raftd.raft.messages import AppendEntriesResponse
 from raftd.raft.state import HardState, Role, SnapshotMetadata, State
 from raftd.raft.update import Outgoing, Update
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import Disk, DiskFull
@@ -91,7 +91,7 @@ class Process:
         if world.plan.tls:
             self.port.shown = Certified(host.name, host.keys.keyring.certificate)
         self._scope = trio.CancelScope()
-        self._asked: dict[Promise[Any], None] = {}
+        self._asked: dict[Future[Any], None] = {}
         machine.watch = self._applied
 
     @property
@@ -213,22 +213,22 @@ class Process:
         if not self.is_dead:
             self.scheduler.next(partial(action, *args))
 
-    def ask(self, call: Callable[[], Promise[T]]) -> Promise[T]:
+    def ask(self, call: Callable[[], Future[T]]) -> Future[T]:
         """What the node answers to a client, or an administrator. Killed: it has ended."""
-        answer: Promise[T] = Promise()
+        answer: Future[T] = Future()
         if self.is_dead:
             answer.fail(Killed())
             return answer
         self._asked[answer] = None
 
-        def answered(promise: Promise[T]) -> None:
+        def answered(promise: Future[T]) -> None:
             if self._asked.pop(answer, self) is None:
                 answer.follow(promise)
 
         self.enter(lambda: call().when_done(answered))
         return answer
 
-    def order(self, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Promise[Any]:
+    def order(self, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Future[Any]:
         """The same for what the node does in a task. Any exception is the answer."""
         task = partial(function, *args, **kwargs)
         return self.ask(lambda: self.scheduler.in_task(task, failures=(Exception,)))

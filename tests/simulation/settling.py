@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from raftd.errors import CallFailed
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Get, Put, encode
 from tests.simulation.clients import Client
 from tests.simulation.violation import Violation
@@ -143,7 +143,7 @@ async def _check_speed(world: World) -> None:
         raise Violation(QUICK, "a follower refuses entries that are right")
 
 
-def _call(process: Process, timeout: float, *, reads: bool) -> Promise[Any]:
+def _call(process: Process, timeout: float, *, reads: bool) -> Future[Any]:
     node = process.node
     if reads:
         query = encode(Get(KEY))

@@ -23,7 +23,7 @@ from raftd.api.watches import Watches
 from raftd.errors import LeaseLost, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.raft.state import Settings
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Put, encode
 from tests.simulation.plan import Plan
 from tests.simulation.process import Process
@@ -181,7 +181,7 @@ class Stage:
     ) -> Session:
         """Its client hangs up only at `release`. Raises CallFailed."""
         node, leases = process.node, self._locks.leases(process)
-        opened: Promise[Session] = Promise()
+        opened: Future[Session] = Future()
         released = trio.Event()
 
         async def connect() -> None:

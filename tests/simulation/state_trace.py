@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftd.state_trace.events import Event, Past, line
+from raftd.state_trace.events import Past, TraceEvent, line
 
 EPOCH = 1_000_000_000
 """Seconds: all times have the same number of digits."""
@@ -20,7 +20,7 @@ class StateTrace:
         self._time = 0
         self._past: dict[str, Past] = {}
 
-    def write(self, event: Event) -> None:
+    def write(self, event: TraceEvent) -> None:
         self._time = max(self._time + 1, int((EPOCH + self.now()) * 1e9))
         self.lines.append(line(event, self._time))
         past = self._past.get(event.nid) or Past(event, event)

@@ -21,7 +21,7 @@ from raftd.raft.messages import (
     TimeoutNowRequest,
 )
 from raftd.raft.state import Settings
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Put, decode_result, encode
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.simulation.process import Process
@@ -323,11 +323,11 @@ async def write_lost_with_a_log(stage: Stage) -> None:
     await _answer_by_a_snapshot(stage, await stage.leader(after=old), write)
 
 
-def _write(process: Process, body: bytes) -> Promise[bytes]:
+def _write(process: Process, body: bytes) -> Future[bytes]:
     return process.ask(partial(process.node.propose, body, uid=1, timeout=60))
 
 
-async def _answer_by_a_snapshot(stage: Stage, leader: Process, write: Promise[bytes]) -> None:
+async def _answer_by_a_snapshot(stage: Stage, leader: Process, write: Future[bytes]) -> None:
     """No entry comes after the snapshot."""
     while leader.state.log.base_index < 20:
         await _write(leader, encode(Put(b"filler", bytes(1000))))

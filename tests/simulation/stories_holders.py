@@ -176,7 +176,7 @@ async def waiter_without_a_link_to_the_leader(stage):
 
 async def _expect_loss(stage, holder, session):
     def is_lost():
-        return session.id not in stage.world.locks.leases(holder)._keeper.sessions
+        return session.id not in stage.world.locks.leases(holder)._renewer.sessions
 
     await _within(stage, 4, is_lost, "a revoked lease is lost", "the voters still renew it")
 

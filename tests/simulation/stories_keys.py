@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from raftd.config.credentials import CredentialsError
-from raftd.node.keys import renewal
+from raftd.node.keys import rotation
 from raftd.raft.changes import AddMember, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.state_machine import features
@@ -231,7 +231,7 @@ async def new_key_cannot_be_loaded_at_first(stage):
 @story()
 async def a_year_later(stage):
     with Patches() as patches:
-        patches.set(renewal, "LOOK_INTERVAL", 5.0)
+        patches.set(rotation, "LOOK_INTERVAL", 5.0)
         processes = await nodes(stage)
         pass_time(stage, YEAR - 3 * 86_400)
         await trio.sleep(8)

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from raftd.api.access import Caller
-from raftd.api.keys import Keys
+from raftd.api.keys import MemberKeys
 from raftd.errors import NotPermitted, Refused
 from raftd.raft import configuration
 from raftd.raft.changes import AddMember
@@ -136,7 +136,7 @@ def test_own_keys_wait_for_the_feature_level():
 
 
 async def test_only_administrators_get_tokens_and_renew_keys():
-    keys, user = Keys(FakeNode()), {"caller": Caller(4242), "timeout": 1}
+    keys, user = MemberKeys(FakeNode()), {"caller": Caller(4242), "timeout": 1}
     for call in (
         lambda: keys.invite(AddMember("n4", "host4"), dry_run=False, force=False, **user),
         lambda: keys.token("n2", **user),

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftd.scheduler.promise import Promise, Work
+from raftd.scheduler.future import Future, Work
 from raftd.scheduler.scheduler import Args, Call, Done, Scheduler, release_tasks
 from tests.storage.simulation import Crashed
 
@@ -31,17 +31,17 @@ class Killed(Exception):
 class _Job:
     """One call in a thread. `done` is its outcome, once it is done."""
 
-    __slots__ = ("args", "done", "function", "promise")
+    __slots__ = ("args", "done", "function", "future")
 
-    def __init__(self, promise: Promise[Any], function: Callable[..., Any], args: Args) -> None:
-        self.promise = promise
+    def __init__(self, future: Future[Any], function: Callable[..., Any], args: Args) -> None:
+        self.future = future
         self.function = function
         self.args = args
         self.done: Done | None = None
 
     def do(self) -> None:
         if self.done is None:
-            self.done = Done(self.promise, self.function, self.args)
+            self.done = Done(self.future, self.function, self.args)
 
 
 class SimulatedScheduler(Scheduler):
@@ -92,17 +92,17 @@ class SimulatedScheduler(Scheduler):
             self._context.run(self._call_timers)
         self.set()
 
-    def in_thread(self, function: Callable[..., T], *args: object) -> Promise[T]:
+    def in_thread(self, function: Callable[..., T], *args: object) -> Future[T]:
         process = self._process
         if process.is_dead:
             raise Crashed("dead already")
-        promise: Promise[T] = Work()
-        job = _Job(promise, function, args)
+        future: Future[T] = Work()
+        job = _Job(future, function, args)
         self._jobs[job] = None
         if not self._stalls(job) and process.host.random.random() < 0.5:
             self._do(job)
         process.world.after(process.host.disk_time(), self._finish, job)
-        return promise
+        return future
 
     def _stalls(self, job: _Job) -> bool:
         stalls = self._process.host.stalls
@@ -150,8 +150,8 @@ class SimulatedScheduler(Scheduler):
         release_tasks(chain.from_iterable(self._held))
         jobs, self._jobs = self._jobs, {}
         for job in jobs:
-            job.promise.when_done(lambda _: None)
-            job.promise.fail(Killed())
+            job.future.when_done(lambda _: None)
+            job.future.fail(Killed())
 
     def _close(self) -> None:
         """As the real one, it waits until the threads have finished what they do."""

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from raftd.state_trace.events import CANDIDATE, FOLLOWER, LEADER, NOBODY, Event, TracedMessage
+from raftd.state_trace.events import CANDIDATE, FOLLOWER, LEADER, NOBODY, TracedMessage, TraceEvent
 
 RECEIVED = "ReceiveAppendEntriesRequest ReceiveAppendEntriesResponse ReceiveRequestVoteRequest"
 RECEIVES = frozenset((*RECEIVED.split(), "ReceiveRequestVoteResponse", "ReceiveSnapshot"))
@@ -24,7 +24,7 @@ class Line(msgspec.Struct):
     level: str
     ts: float
     tag: str
-    event: Event
+    event: TraceEvent
 
 
 class Refused(Exception):
@@ -50,7 +50,7 @@ class Message(msgspec.Struct, frozen=True):
 class Server:
     """One server's variables; `log` holds the terms of its entries."""
 
-    def __init__(self, event: Event) -> None:
+    def __init__(self, event: TraceEvent) -> None:
         self.role = event.role
         self.term, self.vote = event.state.term, event.state.vote
         self.log = [1] * event.log
@@ -91,9 +91,9 @@ class Judge:
         self.messages: Counter[Message] = Counter()
         self.committed: list[int] = []
         self._starting: set[str] = set()
-        self._last: dict[str, Event] = {}
+        self._last: dict[str, TraceEvent] = {}
 
-    def judge(self, event: Event) -> None:
+    def judge(self, event: TraceEvent) -> None:
         name = event.nid
         if name not in self.servers or (name in self._starting and event.name in BOOTSTRAP):
             self.servers[name] = Server(event)
@@ -104,7 +104,7 @@ class Judge:
             self._look_at(self.servers[name])
         self._last[name] = event
 
-    def _step(self, server: Server, event: Event) -> None:
+    def _step(self, server: Server, event: TraceEvent) -> None:
         if event.name in RECEIVES:
             self._compare(server, event)
             self._receive(server, event)
@@ -145,7 +145,7 @@ class Judge:
                 raise Refused(f"no event of the specification: {event.name}")
         self._compare(server, event)
 
-    def _compare(self, server: Server, event: Event) -> None:
+    def _compare(self, server: Server, event: TraceEvent) -> None:
         state = event.state
         here: dict[str, Any] = {
             "term": (server.term, state.term),
@@ -158,7 +158,7 @@ class Judge:
         for field, (expected, found) in here.items():
             _demand(expected == found, f"{field} is {expected} for the specification, not {found}")
 
-    def _follows_from_message(self, event: Event) -> bool:
+    def _follows_from_message(self, event: TraceEvent) -> bool:
         """Whether the line repeats a step down that a received message has already caused."""
         last = self._last[event.nid]
         if last.name not in RECEIVES or last.msg is None or last.msg.term != event.state.term:
@@ -223,7 +223,7 @@ class Judge:
                     min(server.commit, last),
                 )
 
-    def _receive(self, server: Server, event: Event) -> None:
+    def _receive(self, server: Server, event: TraceEvent) -> None:
         traced = event.msg
         assert traced is not None
         _demand(traced.to == event.nid, "received by somebody else")

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from raftd.state_trace.events import Event, State, TracedMessage, line
+from raftd.state_trace.events import State, TracedMessage, TraceEvent, line
 from raftd.state_trace.file import CannotTrace, TraceFile
 
 MESSAGE = TracedMessage("MsgApp", 2, from_="n1", to="n2", entries=3, log_term=1, index=7, commit=6)
-EVENT = Event(
+EVENT = TraceEvent(
     "SendAppendEntriesRequest",
     "n1",
     State(2, "n1", 6),
@@ -37,7 +37,7 @@ def test_a_line_has_the_format_of_etcds_example() -> None:
 
 
 def test_missing_values_are_left_out() -> None:
-    event = Event("Ready", "n1", State(), "StateFollower", 1, (("n1",), ()))
+    event = TraceEvent("Ready", "n1", State(), "StateFollower", 1, (("n1",), ()))
     assert set(json.loads(line(event, 1))["event"]) == {
         *("name", "nid", "state", "role", "log", "conf"),
     }
@@ -49,7 +49,7 @@ def test_after_a_restart_the_trace_knows_the_last_ready_and_the_newest_event(
     first = TraceFile(tmp_path / "new", "n1")
     assert first.past("n1") is None
     for name, commit in (("Ready", 4), ("Ready", 5), ("Commit", 6)):
-        first.write(Event(name, "n1", State(2, "n2", commit), "StateLeader", 9, (("n1",), ())))
+        first.write(TraceEvent(name, "n1", State(2, "n2", commit), "StateLeader", 9, (("n1",), ())))
     first.close()
     path = tmp_path / "new" / "n1.ndjson"
     path.write_bytes(

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftd.storage import backup
-from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.backup import Backup, InvalidBackup
 
 
 def database(path: Path, rows: int = 50) -> bytes:
@@ -82,7 +82,7 @@ def test_every_flipped_byte_is_found(file: Path) -> None:
     for offset in [*range(0, len(data), 997), *ends]:
         data[offset] ^= 1
         file.write_bytes(data)
-        with pytest.raises(NoBackup):
+        with pytest.raises(InvalidBackup):
             backup.verify(file)
         data[offset] ^= 1
 
@@ -91,7 +91,7 @@ def test_every_shorter_file_is_found(file: Path) -> None:
     data = file.read_bytes()
     for size in [*range(0, len(data), 997), *range(len(data) - 30, len(data))]:
         file.write_bytes(data[:size])
-        with pytest.raises(NoBackup):
+        with pytest.raises(InvalidBackup):
             backup.verify(file)
 
 
@@ -112,7 +112,7 @@ def test_an_abandoned_backup_leaves_no_file(tmp_path: Path) -> None:
 def test_other_bytes_than_described_are_refused(tmp_path: Path) -> None:
     writer = backup.Writer(tmp_path / "backup")
     writer.write(b"other bytes")
-    with pytest.raises(NoBackup, match="SHA-256"):
+    with pytest.raises(InvalidBackup, match="SHA-256"):
         writer.finish(about(b"some bytes"))
     writer.abandon()
     assert list(tmp_path.iterdir()) == []
@@ -145,14 +145,14 @@ def test_an_invalid_description_is_refused(tmp_path: Path, change: dict[str, obj
     path.write_bytes(ending(fields))
     backup.verify(path)
     path.write_bytes(ending(fields | change))
-    with pytest.raises(NoBackup):
+    with pytest.raises(InvalidBackup):
         backup.verify(path)
 
 
 def test_a_newer_format_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(ending({"format": 2, "whatever": 1}))
-    with pytest.raises(NoBackup, match="newer than this raftd supports"):
+    with pytest.raises(InvalidBackup, match="newer than this raftd supports"):
         backup.verify(path)
 
 
@@ -166,5 +166,5 @@ def test_any_other_bytes_are_refused(
     if whole:
         end += crc32(body + end).to_bytes(4, "little") + backup.MAGIC
     path.write_bytes(front + body + end)
-    with pytest.raises(NoBackup):
+    with pytest.raises(InvalidBackup):
         backup.verify(path)

@@ -15,7 +15,7 @@ from raftd.raft.state import HardState
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.files import PRIVATE
 from raftd.storage.hard_state import SLOT_OFFSETS
-from raftd.storage.opening import Found
+from raftd.storage.opening import DirectoryContents
 from tests.storage.node import entries, metadata, open_disk, view
 
 LAST = 90
@@ -59,7 +59,7 @@ def segment(path: Path, number: int) -> Path:
     return sorted((path / "wal").iterdir())[number]
 
 
-def loaded(path: Path) -> Found:
+def loaded(path: Path) -> DirectoryContents:
     with Stopped(RealFiles(), path) as stopped:
         return stopped.load()
 

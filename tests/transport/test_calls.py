@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import transport as calling_end
 from raftd.transport.contexts import Context
@@ -24,9 +24,9 @@ async def echo(request: bytes) -> bytes:
     return b"answer to " + request
 
 
-def unanswered(request: bytes, certified: str | None) -> Promise[bytes | None]:
+def unanswered(request: bytes, certified: str | None) -> Future[bytes | None]:
     del request, certified
-    return Promise.done(None)
+    return Future.done(None)
 
 
 async def test_a_call_returns_its_answer() -> None:

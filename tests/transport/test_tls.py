@@ -253,7 +253,8 @@ async def test_the_reason_for_a_failed_connection_is_reported(place: Path) -> No
     async with transport(Echo(), LISTEN, credentials=own) as server:
         assert await _trouble(server, of(place, "node2")) is None
         assert await _trouble(server, of(place, "node2"), "node3") == (
-            "its certificate is not trusted by this node: it was issued for 'node1', not for 'node3'"
+            "its certificate is not trusted by this node:"
+            " it was issued for 'node1', not for 'node3'"
         )
         why = await _trouble(server, foreign)
         assert why is not None

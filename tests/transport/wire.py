@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from raftd.config.credentials import Credentials
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.transport import Transport, Unreachable
 from tests.transport.keys import key_of, listing
@@ -60,7 +60,7 @@ async def transport(
         if trust is not None:
             opened.set_trust(trust)
 
-        def handle(request: bytes, certified) -> Promise[bytes | None]:
+        def handle(request: bytes, certified) -> Future[bytes | None]:
             if senders is not None:
                 senders.append(certified)
             return scheduler.in_task(handler, request, failures=(Exception,))

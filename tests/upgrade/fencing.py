@@ -3,8 +3,8 @@
 Each daemon uses the node's directory as its root, so it shares /run and /etc with the node's agent.
 Its device is a FIFO, which records the feeds and resets nothing.
 
-The daemon is the release's `Keeper` in a loop of this module. The program of 0.3.0 mistakes a
-freeze for SIGTERM, so a stall of the machine would stop it. tests/package runs the real program.
+The daemon is the release's `WatchdogFeeder` in a loop of this module. The program of 0.3.0 mistakes
+a freeze for SIGTERM, so a stall of the machine would stop it. tests/package runs the real program.
 """
 
 import json
@@ -17,21 +17,26 @@ from contextlib import ExitStack, suppress
 from tests.system.waiting import wait_until
 from tests.upgrade.releases import python, run_python
 
-_DAEMON = """
-import time
+_IMPORTS = """
+import json, time
 from raftctl.fence.device import Device
-from raftctl.fence.files import KeeperFiles
-from raftctl.fence.keeper import TURN_S, Keeper
-
+from raftctl.fence.keeper import TURN_S
+try:
+    from raftctl.fence.files import WatchdogFiles
+    from raftctl.fence.keeper import WatchdogFeeder
+except ImportError:  # 0.3.0
+    from raftctl.fence.files import KeeperFiles as WatchdogFiles
+    from raftctl.fence.keeper import Keeper as WatchdogFeeder
+"""
+_DAEMON = f"""{_IMPORTS}
 now = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)
-keeper = Keeper(Device("standin", "."), KeeperFiles("."), now)
-while keeper.turn(must_end=False):
-    assert not keeper.late, "the watchdog would reset this host"
+feeder = WatchdogFeeder(Device("standin", "."), WatchdogFiles("."), now)
+while feeder.turn(must_end=False):
+    assert not feeder.late, "the watchdog would reset this host"
     time.sleep(TURN_S)
 """
-_READ_DEADLINES = """
-import json; from raftctl.fence.files import KeeperFiles
-print(json.dumps(KeeperFiles('copy').deadlines()))
+_READ_DEADLINES = f"""{_IMPORTS}
+print(json.dumps(WatchdogFiles('copy').deadlines()))
 """
 
 

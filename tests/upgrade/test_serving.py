@@ -12,8 +12,8 @@ import trio
 
 from raftctl.elect.files import Files
 from raftctl.fence.device import TIMEOUT_S, Device
-from raftctl.fence.files import KeeperFiles
-from raftctl.fence.keeper import Keeper
+from raftctl.fence.files import WatchdogFiles
+from raftctl.fence.keeper import WatchdogFeeder
 from raftctl.margins import Margins
 from raftd.api import password_hash
 from raftd.api.access import DAEMON
@@ -111,7 +111,7 @@ def test_a_new_watchdog_daemon_stops_feeding_before_the_stored_deadline(tmp_path
     with (top / "dev/standin").open("r+b", buffering=0) as fifo:
         os.set_blocking(fifo.fileno(), False)
         device = Device("standin", str(top))
-        keeper = Keeper(device, KeeperFiles(str(top)), lambda: now)
+        keeper = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: now)
         keeper.turn(must_end=False)
         assert fifo.read()
         now += 2

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 from raftd.api.access import Caller
 from raftd.api.leases import SESSION_TTL_MS
 from raftd.api.session_files import SessionFiles
-from raftd.api.sessions import Held, Session
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.api.store import Store
 from raftd.errors import LeaseLost
 from raftd.node.node import Node
@@ -41,12 +41,12 @@ class FakeLeases:
     def lose(self, lease: int, reason: str) -> None:
         self.sessions.pop(lease).lose(reason)
 
-    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> Held:
+    async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> LeaseValidity:
         ttl_ms = max(ttl_ms, LEAST_TTL_MS)
         granted = await self._store.change(LeaseGrant(ttl_ms), caller=caller, timeout=timeout)
         return self._held(granted.revision, ttl_ms)
 
-    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> Held:
+    async def keep_alive(self, lease: int, *, caller: Caller, timeout: float) -> LeaseValidity:
         for found in await self.list(stale=False, caller=Caller(0), timeout=timeout):
             if found.id == lease:
                 return self._held(lease, found.ttl_ms)
@@ -90,5 +90,5 @@ class FakeLeases:
             if self.sessions.pop(held.id, None) and has_left() and not keep:
                 self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=timeout)
 
-    def _held(self, lease: int, ttl_ms: int) -> Held:
-        return Held(lease, ttl_ms, self.now_ms + ttl_ms)
+    def _held(self, lease: int, ttl_ms: int) -> LeaseValidity:
+        return LeaseValidity(lease, ttl_ms, self.now_ms + ttl_ms)

@@ -35,7 +35,7 @@ from raftd.raft.changes import (
     target,
 )
 from raftd.raft.configuration import Configuration
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
@@ -141,7 +141,7 @@ class FakeNode:
     def applied_index(self) -> int:
         return len(self.log)
 
-    def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
+    def propose(self, body: bytes, *, uid: int, timeout: float) -> Future[bytes]:
         self.proposals.append(
             Proposal(commands.unwrapped(commands.decode_command(body)), uid, timeout)
         )
@@ -161,7 +161,7 @@ class FakeNode:
 
     def read(
         self, query: bytes, *, stale: bool, timeout: float, reader=None, floor=None
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         self.timeouts.append(timeout)
         self.stale.append(stale)
         return _promise(self._read, query)
@@ -305,9 +305,9 @@ def _why_refused(change: Change, members: tuple[str, ...]) -> str | None:
     return None
 
 
-def _promise(function: Callable[..., Awaitable[T]], *args: Any) -> Promise[T]:
+def _promise(function: Callable[..., Awaitable[T]], *args: Any) -> Future[T]:
     """Run the function in its own task."""
-    promise: Promise[T] = Promise()
+    promise: Future[T] = Future()
 
     async def keep() -> None:
         try:

@@ -13,7 +13,7 @@ from raftd.api.access import Caller
 from raftd.api.limits import Limits, Memory
 from raftd.api.poller import Poller
 from raftd.errors import Busy
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.turns import Owner
 from raftd.state_machine.kv import commands
@@ -28,13 +28,13 @@ class PatientNode(FakeNode):
 
     def __init__(self) -> None:
         super().__init__()
-        self.promises: list[Promise[bytes]] = []
+        self.promises: list[Future[bytes]] = []
         self.busy = False
 
-    def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
+    def propose(self, body: bytes, *, uid: int, timeout: float) -> Future[bytes]:
         if self.busy:
-            return Promise.failed(Busy("why"))
-        self.promises.append(Promise())
+            return Future.failed(Busy("why"))
+        self.promises.append(Future())
         return self.promises[-1]
 
     def finish(self, *numbers: int) -> None:

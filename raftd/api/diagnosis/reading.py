@@ -1,6 +1,6 @@
 """Reads the records of services, disks, jobs and reboots that raftctl stores under raftd/.
 
-`Reading.workloads` reads only this node's state, so it needs no quorum.
+`WorkloadReader.workloads` reads only this node's state, so it needs no quorum.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Workloads(NamedTuple):
     disks: dict[str, Disk]
 
 
-class Reading:
+class WorkloadReader:
     """A single pass over the store. Create a new instance for each pass."""
 
     def __init__(self, store: Store, locks: Locks, caller: Caller, timeout: float) -> None:

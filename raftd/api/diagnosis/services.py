@@ -38,7 +38,7 @@ def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condit
 
 def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:
     condition = condition_of(service, status, own_ms)
-    words = _Words(unit, service, status, agreed_ms(status, own_ms))
+    words = _ServiceFindings(unit, service, status, agreed_ms(status, own_ms))
     if condition in _DOWN:
         yield words.down(condition)
     if service.is_held:
@@ -61,7 +61,7 @@ def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
     return clocks.agreed_ms(own_ms, (each.clock_ms for each in status.members))
 
 
-class _Words:
+class _ServiceFindings:
     """Builds the findings about one service."""
 
     def __init__(self, unit: str, service: Service, status: ClusterStatus, now_ms: int) -> None:

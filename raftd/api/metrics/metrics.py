@@ -13,7 +13,7 @@ import trio
 from raftd.api.access import Action, Caller, check
 from raftd.api.diagnosis.reading import Workloads
 from raftd.api.diagnosis.services import condition_of
-from raftd.api.health import Health
+from raftd.api.health import ClusterHealth
 from raftd.api.metrics.families import Samples
 from raftd.api.metrics.requests import PROTOCOLS, no_results
 from raftd.api.metrics.usage import Usage
@@ -35,7 +35,7 @@ ROLES = (*(role.value for role in Role), "learner", "removed")
 
 
 class Metrics:
-    def __init__(self, node: Node, health: Health, watches: Watches) -> None:
+    def __init__(self, node: Node, health: ClusterHealth, watches: Watches) -> None:
         self._node = node
         self._health = health
         self._watches = watches

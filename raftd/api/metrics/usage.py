@@ -11,7 +11,7 @@ import trio
 
 from raftd.api.metrics.families import Samples
 from raftd.node.core import Core
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 
 _DIRECTORIES = {"log": "wal", "snapshots": "snapshots", "state": "state"}
 
@@ -21,7 +21,7 @@ Sizes = tuple[dict[str, int], int]
 
 class Usage:
     def __init__(self) -> None:
-        self._sizes: Promise[Sizes] | None = None
+        self._sizes: Future[Sizes] | None = None
 
     async def add_to(self, samples: Samples, core: Core, timeout: float) -> None:
         """Add the usage metrics that can be read in time. A hung disk blocks only one thread."""

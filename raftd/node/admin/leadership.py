@@ -31,7 +31,7 @@ from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import ask, at_leader, attempt
 from raftd.raft import quorum
 from raftd.raft.state import Role
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import DiskFull
@@ -95,7 +95,7 @@ class Leadership:
         )
         return response.leader
 
-    def handle_transfer(self, request: TransferRequest) -> Promise[TransferResponse]:
+    def handle_transfer(self, request: TransferRequest) -> Future[TransferResponse]:
         """Handle a request to transfer leadership, on the leader."""
         return attempt(self._core, self._transfer, request)
 
@@ -257,7 +257,7 @@ class Leadership:
             raise NoSuchMember(f"there is no member {name}")
         return name
 
-    def handle_drain(self, request: DrainRequest) -> Promise[DrainResponse]:
+    def handle_drain(self, request: DrainRequest) -> Future[DrainResponse]:
         """Handle a request to drain or undrain this node."""
         return attempt(self._core, self._drain, request)
 

@@ -42,7 +42,7 @@ from raftd.raft.raft import NotLeader
 from raftd.raft.refusals import ChangeRefused
 from raftd.raft.state import Role
 from raftd.raft.view import View
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import MembersRequest, MembersResponse
@@ -134,7 +134,7 @@ class Members:
 
     # ---- on the leader
 
-    def handle(self, request: MembersRequest) -> Promise[MembersResponse]:
+    def handle(self, request: MembersRequest) -> Future[MembersResponse]:
         return attempt(self._core, self._here, request)
 
     async def _here(self, request: MembersRequest) -> MembersResponse:
@@ -281,6 +281,6 @@ def checked(change: Change) -> Change:
                 return change
             case NewToken() | UseToken() | SetCertificates() | RenewKeys():
                 return change
-    except settings.Wrong as wrong:
+    except settings.InvalidSetting as wrong:
         raise Refused(str(wrong)) from wrong
     assert_never(change)

@@ -22,7 +22,7 @@ from raftd.node.requests.asking import ask, attempt
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Busy, NotLeader
 from raftd.raft.state import Role, SnapshotMetadata
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.storage.disk import SnapshotReader, StorageError
 from raftd.wire.client_messages import FetchRequest, FetchResponse
 
@@ -141,7 +141,7 @@ class Reseeding:
         if self._state.commit_index < index:
             raise Refused(f"timed out waiting for confirmation that entry {index} is committed")
 
-    def handle_fetch(self, request: FetchRequest) -> Promise[FetchResponse]:
+    def handle_fetch(self, request: FetchRequest) -> Future[FetchResponse]:
         """Send a chunk of this node's state to a member, on the leader."""
         return attempt(self._core, self._serve, request)
 

@@ -21,7 +21,7 @@ from raftd.quantities import duration
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
@@ -67,7 +67,7 @@ class Status:
                 self._leader_since_ms = self._now_ms() if leader[0] is not None else None
             await self._core.roles_changed.park()
 
-    def handle_report(self, request: ReportRequest) -> Promise[ReportResponse]:
+    def handle_report(self, request: ReportRequest) -> Future[ReportResponse]:
         """Respond to another node's request for this node's status."""
         if request.vitals:
             return self._core.scheduler.in_task(self._answer_with_vitals)
@@ -76,7 +76,7 @@ class Status:
         report = self.report()
         if report.failures:  # a leader of 0.3.0 would otherwise return leadership by priority
             report = msgspec.structs.replace(report, priority=0)
-        return Promise.done(ReportResponse(msgspec.msgpack.encode(report)))
+        return Future.done(ReportResponse(msgspec.msgpack.encode(report)))
 
     async def _answer_probe(self, names: tuple[str, ...]) -> ReportResponse:
         links_ms = await speeds.probe(self._core, self._peers, names)
@@ -101,22 +101,22 @@ class Status:
             role = "removed"
         is_stalled = state.role is Role.LEADER and self._lag.uncommitted_s >= OUTAGE_S
         return NodeReport(
-            state.name,
-            raftd.__version__,
-            role,
-            state.current_term,
-            state.leader,
-            self._leader_since_ms,
-            state.log.first_index,
-            state.persisted_index,
-            state.commit_index,
-            self._applier.applied_index,
-            state.snapshot.last_included_index,
-            self._core.disk.size_bytes,
-            int((now - self._started) * 1000),
-            self._core.raft.has_quorum() and problem is None and not is_stalled,
-            problem or self._outside() or self._refused_by(),
-            tuple(
+            name=state.name,
+            version=raftd.__version__,
+            role=role,
+            term=state.current_term,
+            leader=state.leader,
+            leader_since_ms=self._leader_since_ms,
+            first_index=state.log.first_index,
+            last_index=state.persisted_index,
+            commit_index=state.commit_index,
+            applied_index=self._applier.applied_index,
+            snapshot_index=state.snapshot.last_included_index,
+            disk_used_bytes=self._core.disk.size_bytes,
+            uptime_ms=int((now - self._started) * 1000),
+            has_quorum=self._core.raft.has_quorum() and problem is None and not is_stalled,
+            problem=problem or self._outside() or self._refused_by(),
+            peers=tuple(
                 PeerReport(
                     name,
                     progress.match_index,
@@ -125,16 +125,16 @@ class Status:
                 )
                 for name, progress in state.progress.items()
             ),
-            self._core.settings.feature_level,
-            context.level,
-            context.check_index,
-            context.check_hash,
-            context.tables,
-            self._core.disk.standing.drained,
-            self._health.priority,
-            self._examination.warning,
-            self._now_ms(),
-            self._core.machine.began_at,
+            supports=self._core.settings.feature_level,
+            feature_level=context.level,
+            check_index=context.check_index,
+            check_hash=context.check_hash,
+            tables=context.tables,
+            drained=self._core.disk.standing.drained,
+            priority=self._health.priority,
+            warning=self._examination.warning,
+            time_ms=self._now_ms(),
+            began_at=self._core.machine.began_at,
             uncommitted_ms=int(self._lag.uncommitted_s * 1000) if is_stalled else 0,
             failures=self._health.backoff.failures,
             save_ms=int(self._health.expected_save_s * 1000),

@@ -18,11 +18,11 @@ from typing import TypeVar
 import trio
 
 from raftd.node.applying import restoring
-from raftd.node.applying.restoring import FULL, PASSING
+from raftd.node.applying.restoring import FULL, TRANSIENT_ERRORS
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features, formats
 from raftd.state_machine.pace import Pace
 from raftd.state_machine.replay import apply_entries
@@ -69,8 +69,8 @@ class Applier:
         """Called with entries that were applied, and with their results."""
         self.on_skipped: list[Callable[[], None]] = []
         """Called when a snapshot has replaced entries that were not applied here."""
-        self._readers: list[tuple[int, int, Promise[None]]] = []
-        """A heap of (index, sequence number, promise) for the callers of `when_applied`."""
+        self._readers: list[tuple[int, int, Future[None]]] = []
+        """A heap of (index, sequence number, future) for the callers of `when_applied`."""
         self._reader_count = 0
         self._flushes = False
         self.has_sessions = False
@@ -109,14 +109,14 @@ class Applier:
         self._applied(entries[: len(results)], results)
         return len(results) == count
 
-    def when_applied(self, index: int) -> Promise[None]:
-        """Return a promise that resolves when the entry `index` has been applied."""
+    def when_applied(self, index: int) -> Future[None]:
+        """Return a future that resolves when the entry `index` has been applied."""
         if index <= self.applied_index:
-            return Promise.done(None)
-        promise: Promise[None] = Promise()
+            return Future.done(None)
+        future: Future[None] = Future()
         self._reader_count += 1
-        heapq.heappush(self._readers, (index, self._reader_count, promise))
-        return promise
+        heapq.heappush(self._readers, (index, self._reader_count, future))
+        return future
 
     # ---- snapshots
 
@@ -225,7 +225,7 @@ class Applier:
             except StateLost:
                 raise
             except OSError as error:
-                if error.errno not in PASSING:
+                if error.errno not in TRANSIENT_ERRORS:
                     where = Path(str(error.filename))
                     raise StorageFailed("write to", where, error.errno or EIO) from error
                 event = "disk-full" if error.errno in FULL else ""

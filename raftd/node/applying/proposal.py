@@ -1,11 +1,11 @@
-"""A command on its way through the log, and the promise of the state machine's result."""
+"""A command on its way through the log, and the future of the state machine's result."""
 
 from __future__ import annotations
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 
 
-class Proposal(Promise[bytes]):
+class Proposal(Future[bytes]):
     """A pending write. It fails with NoQuorum if the command was certainly not applied, and with
     OutcomeUnknown if that cannot be determined. raftd.errors has the other errors."""
 

@@ -14,7 +14,7 @@ from raftd.state_machine.state_machine import StateMachine
 from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, SnapshotRejected, StorageFailed
 
 FULL = (ENOSPC, EDQUOT)
-PASSING = (*FULL, EBUSY, *OUT_OF_FILES)
+TRANSIENT_ERRORS = (*FULL, EBUSY, *OUT_OF_FILES)
 """The state machine's temporary errors, after which a retry may succeed."""
 
 

@@ -9,7 +9,7 @@ from errno import ECANCELED
 import msgspec
 import trio
 
-from raftd.node.applying.restoring import PASSING
+from raftd.node.applying.restoring import TRANSIENT_ERRORS
 from raftd.node.core import Core
 from raftd.raft.log import Entry
 from raftd.state_machine import state_hash
@@ -93,7 +93,7 @@ class Upkeep:
         try:
             await work(*args)
         except OSError as error:
-            if error.errno not in (*PASSING, ECANCELED):
+            if error.errno not in (*TRANSIENT_ERRORS, ECANCELED):
                 raise
             log.warning("%s: %s", failed, error)
             return False

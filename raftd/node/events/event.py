@@ -1,4 +1,4 @@
-"""`Event`: one observation of a node. io.raftd.Node.varlink documents the kinds and fields."""
+"""`RecordedEvent`: one observation of a node. io.raftd.Node.varlink lists kinds and fields."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ MAX_EVENTS = 1024
 """The number of events that a node keeps. An election produces three."""
 
 
-class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+class RecordedEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     kind: str
     time_ms: int
     term: int
@@ -27,5 +27,5 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """The events of one member, oldest first, or why they are `missing`."""
 
     node: str
-    events: tuple[Event, ...]
+    events: tuple[RecordedEvent, ...]
     missing: str = ""

@@ -23,7 +23,7 @@ from zlib import crc32
 
 import msgspec
 
-from raftd.node.events.event import MAX_EVENTS, Event
+from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 
 VERSION = 1
 SLOT_BYTES = 512
@@ -31,7 +31,7 @@ FILE_BYTES = MAX_EVENTS * SLOT_BYTES
 _HEADER = struct.Struct("<BQH")
 _ROOM = SLOT_BYTES - 4 - _HEADER.size
 
-Numbered = tuple[int, Event]
+Numbered = tuple[int, RecordedEvent]
 
 
 class EventFile:
@@ -53,7 +53,7 @@ class EventFile:
                     version, number, length = _HEADER.unpack_from(rest)
                     if version == VERSION:
                         body = rest[_HEADER.size :][:length]
-                        found[number] = msgspec.msgpack.decode(body, type=Event)
+                        found[number] = msgspec.msgpack.decode(body, type=RecordedEvent)
         return sorted(found.items())
 
     def write(self, events: Iterable[Numbered]) -> None:
@@ -73,7 +73,7 @@ class EventFile:
         return crc32(data, self._seed).to_bytes(4, "little")
 
 
-def _fitted(event: Event) -> bytes:
+def _fitted(event: RecordedEvent) -> bytes:
     """Encode the event, shortened to fit a slot. Without `text` and `silent`, it always fits."""
     while len(body := msgspec.msgpack.encode(event)) > _ROOM and (event.text or event.silent):
         silent = event.silent if event.text else ()

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from raftd.node.events.event import Event, Record
+from raftd.node.events.event import Record, RecordedEvent
 from raftd.node.events.recorder import Recorder
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft.view import View
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
@@ -20,8 +20,8 @@ class Gathering:
         self._peers = peers
         self._events = recorder.events
 
-    def handle(self) -> Promise[ReportResponse]:
-        return Promise.done(ReportResponse(b"", msgspec.msgpack.encode(tuple(self._events))))
+    def handle(self) -> Future[ReportResponse]:
+        return Future.done(ReportResponse(b"", msgspec.msgpack.encode(tuple(self._events))))
 
     async def records(self, timeout: float) -> list[Record]:
         """Return one record for each member, starting with this node's. No quorum is needed."""
@@ -43,7 +43,9 @@ class Gathering:
                 return Record(name, (), "refused the request")
             if not response.events:
                 return Record(name, (), "runs raftd 0.1, which does not record events")
-            return Record(name, msgspec.msgpack.decode(response.events, type=tuple[Event, ...]))
+            return Record(
+                name, msgspec.msgpack.decode(response.events, type=tuple[RecordedEvent, ...])
+            )
         except PeerRefused as error:
             return Record(name, (), f"refuses this node ({error})")
         except Unreachable:

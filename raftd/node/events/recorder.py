@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from raftd.node.core import Core
-from raftd.node.events.event import MAX_EVENTS, Event
+from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.pauses import Pauses
 from raftd.node.peers.peers import Peers
 from raftd.raft import quorum
@@ -34,8 +34,8 @@ class Recorder:
         self._state = core.state
         self._peers = peers
         self._timeout = core.settings.raft.election_timeout[0]
-        self.events: deque[Event] = deque(maxlen=MAX_EVENTS)
-        self.on_event: Callable[[Event], object] = bool
+        self.events: deque[RecordedEvent] = deque(maxlen=MAX_EVENTS)
+        self.on_event: Callable[[RecordedEvent], object] = bool
         self.elections = dict.fromkeys(("start", "transfer", "disk", "timeout"), 0)
         """The number of new leaders since startup, by the reason as seen from this node."""
         self.awaits_commit = False
@@ -256,7 +256,7 @@ class Recorder:
     def _add(self, kind: str, term: int = 0, text: str = "", **fields: Any) -> None:
         text = text[:_TEXT_LENGTH].encode(errors="replace").decode()
         now_ms = int(self._core.wall_clock() * 1000)
-        event = Event(kind, now_ms, term or self._state.current_term, text=text, **fields)
+        event = RecordedEvent(kind, now_ms, term or self._state.current_term, text=text, **fields)
         self.events.append(event)
         self.on_event(event)
 

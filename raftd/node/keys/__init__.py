@@ -4,7 +4,7 @@
     trusted.py   decides which certificates this node accepts
     tokens.py    creates join tokens, and the initial membership of a new cluster
     joining.py   responds to joining hosts and to removed hosts
-    renewal.py   rotates this node's key
+    rotation.py  rotates this node's key
     keys.py      runs these components
 
 A node learns certificates from the log, but accepts the log only from a certificate that it knows.

@@ -12,7 +12,7 @@ import trio
 from raftd.node.admin.members import Members
 from raftd.node.core import Core
 from raftd.node.keys.joining import Joining
-from raftd.node.keys.renewal import Renewal
+from raftd.node.keys.rotation import KeyRotation
 from raftd.node.peers.network import Network
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft import changes, membership
@@ -39,7 +39,7 @@ class Keys:
         self._peers = peers
         self._trusted = peers.trusted
         self._timeout = core.settings.raft.election_timeout[0]
-        self._renewal: Renewal | None = None
+        self._renewal: KeyRotation | None = None
         self._members = members
         self._asked: set[str] = set()
         self.joining = Joining(core, peers.trusted, members, settings)
@@ -54,7 +54,7 @@ class Keys:
         if self._trusted.roster is None:
             await self._trusted.changed.wait()
         self._network.answer_guests(self.joining.answer)
-        self._renewal = Renewal(self._core, self._peers, self._members, self._network.use_key)
+        self._renewal = KeyRotation(self._core, self._peers, self._members, self._network.use_key)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._renewal.run)
             nursery.start_soon(self._save_rosters)

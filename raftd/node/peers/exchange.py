@@ -11,11 +11,11 @@ from raftd.errors import Busy, CallFailed
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.core import Core
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
-from raftd.node.requests.answers import Answers
 from raftd.node.requests.asking import failed
+from raftd.node.requests.dispatch import Dispatcher
 from raftd.raft.messages import InstallSnapshotRequest, Request, Response
 from raftd.raft.update import Outgoing
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import Certified
@@ -39,7 +39,7 @@ would assume a slow network and wait longer and longer, even when there is space
 class Exchange:
     """`answers` handles the requests that nodes send for their clients."""
 
-    def __init__(self, core: Core, peers: Peers, snapshots: Snapshots, answers: Answers) -> None:
+    def __init__(self, core: Core, peers: Peers, snapshots: Snapshots, answers: Dispatcher) -> None:
         self._raft = core.raft
         self._scheduler = core.scheduler
         self._health = core.health
@@ -48,7 +48,7 @@ class Exchange:
         self._answers = answers
         self._timeout = core.settings.raft.election_timeout[1]
         self._inbox: list[tuple[str, Request]] = []
-        self._unanswered: dict[tuple[str, int], tuple[Timer, Promise[AnyMessage | None]]] = {}
+        self._unanswered: dict[tuple[str, int], tuple[Timer, Future[AnyMessage | None]]] = {}
         """Requests that the algorithm has not answered yet."""
         self._calls: dict[str, int] = {}
 
@@ -81,7 +81,7 @@ class Exchange:
             raise Unreachable("this snapshot no longer exists", sent=False)
         return await self._peers.call(peer, filled, PATIENCE * self._timeout, bulk=True)
 
-    def _answered(self, peer: str, request_id: int, call: Promise[AnyMessage]) -> None:
+    def _answered(self, peer: str, request_id: int, call: Future[AnyMessage]) -> None:
         self._calls[peer] -= 1
         try:
             response = call.result()
@@ -94,29 +94,29 @@ class Exchange:
 
     # ---- from peers
 
-    def handle(self, data: bytes, certified: Certified | None) -> Promise[bytes | None]:
+    def handle(self, data: bytes, certified: Certified | None) -> Future[bytes | None]:
         """Handle a peer's encoded request, and return the response, if there is one. `certified` is
         from the certificate of the connection, if that is encrypted."""
         return self._peers.handle(data, certified, self._answer)
 
-    def _answer(self, sender: str, message: AnyMessage) -> Promise[AnyMessage | None]:
+    def _answer(self, sender: str, message: AnyMessage) -> Future[AnyMessage | None]:
         if isinstance(message, Request):
             return self._answer_request(sender, message)
         if isinstance(message, Response):
-            return Promise.done(None)
+            return Future.done(None)
         if isinstance(message, RosterRequest):
-            return Promise.done(RosterResponse(self._peers.trusted.roster))
-        answer: Promise[AnyMessage | None] = Promise()
+            return Future.done(RosterResponse(self._peers.trusted.roster))
+        answer: Future[AnyMessage | None] = Future()
         self._answers.answer(sender, message).when_done(
             partial(_answer_for_client, answer, message)
         )
         return answer
 
-    def _answer_request(self, sender: str, request: Request) -> Promise[AnyMessage | None]:
+    def _answer_request(self, sender: str, request: Request) -> Future[AnyMessage | None]:
         key = (sender, request.request_id)
         if key in self._unanswered:
-            return Promise.done(None)
-        answer: Promise[AnyMessage | None] = Promise()
+            return Future.done(None)
+        answer: Future[AnyMessage | None] = Future()
         problem = self._health.problem
         if problem is not None and _is_large(request):
             refusal = partial(answer.set, failed(Busy(problem)))
@@ -151,9 +151,9 @@ class Exchange:
 
 
 def _answer_for_client(
-    answer: Promise[AnyMessage | None],
+    answer: Future[AnyMessage | None],
     message: AnyMessage,
-    answered: Promise[AnyMessage | None],
+    answered: Future[AnyMessage | None],
 ) -> None:
     error = answered.error
     if error is None:

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import trio
 
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.transport.trust import Certified, OwnKey, Trust
 
 
@@ -16,14 +16,14 @@ class Network(Protocol):
 
     async def serve(
         self,
-        handler: Callable[[bytes, Certified | None], Promise[bytes | None]],
+        handler: Callable[[bytes, Certified | None], Future[bytes | None]],
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None: ...
 
     def call(
         self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
-    ) -> Promise[bytes]: ...
+    ) -> Future[bytes]: ...
 
     def set_peer(self, name: str, address: str) -> None: ...
 

@@ -33,7 +33,7 @@ from raftd.node.peers.network import Network
 from raftd.node.peers.tracing import trace
 from raftd.node.peers.versions import Versions
 from raftd.raft.messages import Message
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Certified
@@ -53,7 +53,7 @@ MAX_SAID = 10
 """How many refusals are logged in a minute, for each member and for all other senders together."""
 
 AnyMessage = Message | ClientMessage
-Handler = Callable[[str, AnyMessage], Promise[AnyMessage | None]]
+Handler = Callable[[str, AnyMessage], Future[AnyMessage | None]]
 
 log = logging.getLogger("raftd.transport")
 
@@ -127,7 +127,7 @@ class Peers:
 
     def call(
         self, peer: str, message: AnyMessage, timeout: float, *, bulk: bool = False
-    ) -> Promise[AnyMessage]:
+    ) -> Future[AnyMessage]:
         """Send a message and return the response. Fails with Unreachable or PeerRefused, at the
         latest after `timeout` seconds. Set `bulk` for large messages, so that they do not delay
         others."""
@@ -135,10 +135,10 @@ class Peers:
             return self._scheduler.in_task(
                 self._call_later, peer, message, timeout, bulk, failures=(Unreachable, PeerRefused)
             )
-        answer: Promise[AnyMessage] = Promise()
+        answer: Future[AnyMessage] = Future()
         deadline = trio.current_time() + timeout
 
-        def arrived(carried: Promise[bytes]) -> None:
+        def arrived(carried: Future[bytes]) -> None:
             try:
                 envelope = self.versions.decode(carried.result())
             except Unreachable as error:
@@ -230,7 +230,7 @@ class Peers:
 
     def handle(
         self, data: bytes, certified: Certified | None, handler: Handler
-    ) -> Promise[bytes | None]:
+    ) -> Future[bytes | None]:
         """Check a request, pass it to `handler`, and return the encoded response, if there is one.
 
         `certified` is from the sender's certificate, or None without certificates."""
@@ -238,19 +238,19 @@ class Peers:
             envelope = self.versions.decode(data)
         except DecodeError as error:
             self._refuse(None, str(error))
-            return Promise.done(None)
+            return Future.done(None)
         if certified is not None and certified.name != envelope.sender:
             self._refuse(
                 None,
                 f"a node with the certificate of {certified.name} claims to be {envelope.sender}",
             )
-            return Promise.done(None)
+            return Future.done(None)
         trace("from", envelope.sender, envelope.message)
         if not self.trusted.vouches(certified, envelope):
             self._refuse(
                 None, f"a node claims to be {envelope.sender} without that member's certificate"
             )
-            return Promise.done(None)
+            return Future.done(None)
         if isinstance(envelope.message, CloneRequest):
             origin = self._network.caller()
             return self._scheduler.in_task(self._answer_unadmitted, envelope, origin)
@@ -258,11 +258,11 @@ class Peers:
             return self._answer(envelope, handler)
         return self._scheduler.in_task(self._check_and_answer, envelope, handler)
 
-    def _answer(self, envelope: Envelope, handler: Handler) -> Promise[bytes | None]:
-        reply: Promise[bytes | None] = Promise()
+    def _answer(self, envelope: Envelope, handler: Handler) -> Future[bytes | None]:
+        reply: Future[bytes | None] = Future()
         self.called[envelope.sender] = self.heard[envelope.sender]
 
-        def wrap(answer: Promise[AnyMessage | None]) -> None:
+        def wrap(answer: Future[AnyMessage | None]) -> None:
             message = answer.result()
             if message is None:
                 reply.set(None)

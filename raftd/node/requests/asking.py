@@ -18,7 +18,7 @@ from raftd.errors import Busy, CallFailed, Code, NoQuorum, OutcomeUnknown, Refus
 from raftd.node.core import Core
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
 from raftd.raft.state import LEADER
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DirectoryDamaged, StorageFailed
 from raftd.transport.transport import Unreachable
@@ -40,10 +40,10 @@ def at_leader(
     core: Core,
     peers: Peers,
     request: Request,
-    here: Callable[[Request], Promise[T]],
+    here: Callable[[Request], Future[T]],
     expected: type[T],
     timeout: float,
-) -> Promise[T]:
+) -> Future[T]:
     """Return the leader's response. On the leader, `here` produces it. Fails with CallFailed.
 
     A node that has just started waits for its first leader, for up to half of `timeout`."""
@@ -65,16 +65,16 @@ def at_known_leader(
     core: Core,
     peers: Peers,
     request: Request,
-    here: Callable[[Request], Promise[T]],
+    here: Callable[[Request], Future[T]],
     expected: type[T],
     timeout: float,
-) -> Promise[T]:
+) -> Future[T]:
     """Work like `at_leader`, but never wait for a leader. This is for callers that retry anyway."""
     state = core.state
     if state.role is LEADER:
         return here(request)
     if state.leader is None:
-        return Promise.failed(NoQuorum(NO_LEADER))
+        return Future.failed(NoQuorum(NO_LEADER))
     return ask(peers, state.leader, request, expected, timeout)
 
 
@@ -89,18 +89,16 @@ def ask(
     timeout: float,
     *,
     bulk: bool = False,
-) -> Promise[T]:
+) -> Future[T]:
     """Return the response of `node`. Fails with NoQuorum, OutcomeUnknown, Busy, Refused. A `bulk`
     request gets more time, in proportion to its size."""
-    answer: Promise[T] = Promise()
+    answer: Future[T] = Future()
     call = peers.call(node, request, timeout, bulk=bulk)
     call.when_done(partial(_pass_on, answer, node, expected))
     return answer
 
 
-def _pass_on(
-    answer: Promise[T], node: str, expected: type[T], response: Promise[AnyMessage]
-) -> None:
+def _pass_on(answer: Future[T], node: str, expected: type[T], response: Future[AnyMessage]) -> None:
     try:
         message = response.result()
     except PeerRefused as error:
@@ -116,7 +114,7 @@ def _pass_on(
             answer.fail(OutcomeUnknown(f"{node} sent an unexpected response"))
 
 
-def attempt(core: Core, function: Callable[..., Awaitable[T]], *args: object) -> Promise[T]:
+def attempt(core: Core, function: Callable[..., Awaitable[T]], *args: object) -> Future[T]:
     """Run a task for a client, and pass any failure to it. Storage failures also stop the node."""
 
     async def run() -> T:

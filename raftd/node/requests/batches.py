@@ -1,4 +1,4 @@
-"""Sends a follower's writes to the leader, and retries until it responds: `Batches.send`.
+"""Sends a follower's writes to the leader, and retries until it responds: `ForwardBatches.send`.
 
 Several batches can be in flight. Each identifies its predecessor, and the leader appends them in
 that order. The leader responds with the results or with a promise. With a promise, this node
@@ -20,7 +20,7 @@ from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import ask
 from raftd.raft import overlap
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
 RETRY_INTERVAL = 0.05
@@ -52,7 +52,7 @@ class Owner(Protocol):
         """Requeue the writes. They are certainly not in the log, and may go into another batch."""
 
 
-class _Promise(enum.Enum):
+class _CommitPromise(enum.Enum):
     """The state of the leader's promise for a batch."""
 
     NONE = enum.auto()
@@ -72,14 +72,14 @@ class _Sent:
         self.term = term
         self.number = number
         self.writes = writes
-        self.promise = _Promise.NONE
+        self.promise = _CommitPromise.NONE
         self.is_refused = False
         """Whether the batch is certainly not in the log, and no request for it is in flight."""
         self.is_uncertain = False
         """Whether a request may have had an effect, so that a later refusal proves nothing."""
 
 
-class Batches:
+class ForwardBatches:
     """The batches that are in flight, oldest first."""
 
     def __init__(self, core: Core, peers: Peers, owner: Owner) -> None:
@@ -138,7 +138,7 @@ class Batches:
         earlier = self._sent[: self._sent.index(batch)]
         return max((each.number for each in earlier if self._matters(each)), default=0)
 
-    def _answered(self, batch: _Sent, answer: Promise[ForwardResponse]) -> None:
+    def _answered(self, batch: _Sent, answer: Future[ForwardResponse]) -> None:
         """Handle the leader's response. If the outcome is uncertain, resend the batch: the leader
         appends it only once."""
         if not self._matters(batch):
@@ -159,11 +159,11 @@ class Batches:
 
     def _accepted(self, batch: _Sent, response: ForwardResponse) -> None:
         if response.promise:
-            batch.promise, batch.is_uncertain = _Promise.NEW, True
+            batch.promise, batch.is_uncertain = _CommitPromise.NEW, True
             self._raft.promised(batch.term, response.promise)
             self._look_later()
             return
-        if batch.promise is _Promise.GIVEN_UP:
+        if batch.promise is _CommitPromise.GIVEN_UP:
             self._slow_until = self._scheduler.now + SLOW_TIME
         self._owner.done(batch.writes, response.results)
 
@@ -178,9 +178,9 @@ class Batches:
         be slow, or the entries may not be reaching it."""
         self._will_look = False
         for batch in [*filter(self._matters, self._sent)]:
-            if batch.promise is _Promise.NEW:
-                batch.promise = _Promise.OLD
+            if batch.promise is _CommitPromise.NEW:
+                batch.promise = _CommitPromise.OLD
                 self._look_later()
-            elif batch.promise is _Promise.OLD:
-                batch.promise = _Promise.GIVEN_UP
+            elif batch.promise is _CommitPromise.OLD:
+                batch.promise = _CommitPromise.GIVEN_UP
                 self._ask(batch)

@@ -18,11 +18,11 @@ from raftd.raft import overlap
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine.replay import is_known
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
-Answer = Promise[ForwardResponse | None]
+Answer = Future[ForwardResponse | None]
 
 OVERTAKER_WAIT = 0.05
 """Seconds for which a batch waits for its predecessor."""
@@ -40,7 +40,7 @@ class _Batch:
         self.count = len(request.commands)
         self.results: list[bytes] = []
         self.is_promise_due = False
-        self.answer: Answer = Promise()
+        self.answer: Answer = Future()
         """The response to the newest request for this batch."""
 
     @property
@@ -65,9 +65,9 @@ class _Batch:
         """Return the response to a repeated request. The earlier response was lost, or was a
         promise that the sender cannot use."""
         if self.is_applied:
-            return Promise.done(ForwardResponse(tuple(self.results)))
+            return Future.done(ForwardResponse(tuple(self.results)))
         self.answer.set(None)
-        self.answer, self.is_promise_due = Promise(), False
+        self.answer, self.is_promise_due = Future(), False
         return self.answer
 
 
@@ -101,7 +101,7 @@ class Forwarding:
         """Append a forwarded batch. Fails with NoQuorum, Busy or Refused if this request has no
         effect. An earlier request with the same batch may still have one."""
         if not self._leads(request.term):
-            return Promise.failed(
+            return Future.failed(
                 NoQuorum(f"{self._state.name} is not the leader of term {request.term}")
             )
         if request.term != self._term:
@@ -112,7 +112,7 @@ class Forwarding:
             sender = self._senders[name] = _Sender(request.run)
         if request.number <= sender.number:
             known = [batch for batch in sender.recent if batch.number == request.number]
-            return known[0].ask_again() if known else Promise.done(None)
+            return known[0].ask_again() if known else Future.done(None)
         if request.after > sender.number:
             return self._hold(sender, request)
         answer = self._append(name, sender, request)
@@ -125,8 +125,8 @@ class Forwarding:
         """Hold a batch until its predecessor arrives. nng's threads can reorder messages."""
         missing = NoQuorum("an earlier batch has not arrived")
         if request.after in sender.overtakers:
-            return Promise.failed(missing)
-        answer: Answer = Promise()
+            return Future.failed(missing)
+        answer: Answer = Future()
         held = sender.overtakers[request.after] = (request, answer)
 
         def refuse() -> None:
@@ -139,17 +139,17 @@ class Forwarding:
 
     def _append(self, name: str, sender: _Sender, request: ForwardRequest) -> Answer:
         if self._state.transfer is not None:
-            return Promise.failed(NoQuorum("a leadership transfer is in progress"))
+            return Future.failed(NoQuorum("a leadership transfer is in progress"))
         size = max(map(len, request.commands), default=0)
         if size > self._size.safe and size > self._size.limit:
             limit = f"at most {self._size.limit} bytes (entry_bytes)"
-            return Promise.failed(Refused(f"the leader accepts commands of {limit}"))
+            return Future.failed(Refused(f"the leader accepts commands of {limit}"))
         if not all(is_known(self._machine, payload) for payload in request.commands):
-            return Promise.failed(Refused("the leader does not know the format of this command"))
+            return Future.failed(Refused("the leader does not know the format of this command"))
         try:
             first, _ = self._raft.propose(request.commands)
         except algorithm.Busy as error:
-            return Promise.failed(Busy(str(error)))
+            return Future.failed(Busy(str(error)))
         batch = _Batch(name, request, first)
         batch.is_promise_due = request.wants_promise and self._raft.expect_promise(name)
         sender.number = request.number

@@ -10,7 +10,7 @@ import math
 from enum import IntEnum
 from typing import NamedTuple
 
-from raftd.scheduler.promise import Recipient
+from raftd.scheduler.future import Recipient
 from raftd.scheduler.turns import Owner
 
 

@@ -40,7 +40,7 @@ from raftd.node.requests.writes import Writes
 from raftd.node.sessions.renewals import Renewals
 from raftd.raft import raft as algorithm
 from raftd.raft.state import LEADER
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, guards, queries
 from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd, LeaseExpire
@@ -87,7 +87,7 @@ class Leases:
 
     def keep_alive(
         self, ids: Iterable[int], timeout: float, client: str = "", entry_revision: int = 0
-    ) -> Promise[KeepAliveResponse]:
+    ) -> Future[KeepAliveResponse]:
         """Tell the leader that these leases are still needed. If this fails, nobody may rely on
         them for longer than before. It fails with Refused if the entry of the remote `client` no
         longer has `entry_revision`."""
@@ -114,13 +114,13 @@ class Leases:
 
     # ---- on the leader
 
-    def handle_age(self, request: AgeRequest) -> Promise[AgeResponse]:
+    def handle_age(self, request: AgeRequest) -> Future[AgeResponse]:
         if (times := self._count()) is None:
-            return Promise.failed(NoQuorum(f"{self._state.name} is not the leader"))
+            return Future.failed(NoQuorum(f"{self._state.name} is not the leader"))
         voter, now = self._renewals.voter, trio.current_time()
         if request.id in voter.leases:
-            return Promise.done(AgeResponse(max(0, int(voter.age(request.id, now) * 1000))))
-        return Promise.done(AgeResponse(times.age_ms(request.id, request.granted, now)))
+            return Future.done(AgeResponse(max(0, int(voter.age(request.id, now) * 1000))))
+        return Future.done(AgeResponse(times.age_ms(request.id, request.granted, now)))
 
     async def run(self) -> None:
         while True:
@@ -168,7 +168,7 @@ class Leases:
 
     def handle_keep_alive(
         self, request: KeepAliveRequest, sender: str = ""
-    ) -> Promise[KeepAliveResponse]:
+    ) -> Future[KeepAliveResponse]:
         """Renew leases, on the leader. Fails with NoQuorum if this node cannot confirm that it is
         the leader, which includes not having applied the first entry of its term in time."""
         return attempt(self._core, self._keep_alive, request, sender)

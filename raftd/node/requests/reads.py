@@ -23,7 +23,7 @@ from raftd.node.requests.lanes import NODE, THREADS, Floor, Lane, Reader
 from raftd.node.requests.tickets import Tickets
 from raftd.raft import overlap
 from raftd.raft.pacing import HURRY
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.sweep import Sweep
 from raftd.scheduler.turns import Turns
 from raftd.state_machine.kv.queries import is_range
@@ -44,7 +44,7 @@ RETRY_INTERVAL = 0.05
 """Seconds after which a leader that gave no read index is asked again."""
 
 
-class _Read(Promise[bytes]):
+class _Read(Future[bytes]):
     __slots__ = ("deadline", "index", "lane", "owner", "query", "stale")
 
     def __init__(self, query: bytes, deadline: float, stale: bool, reader: Reader) -> None:
@@ -92,11 +92,11 @@ class Reads:
         timeout: float,
         reader: Reader = NODE,
         floor: Floor | None = None,
-    ) -> Promise[bytes]:
+    ) -> Future[bytes]:
         """Query the state machine. A `stale` read contacts no other node. May fail with NoQuorum,
         Busy, Refused."""
         if len(self.waiting) >= MAX_WAITING and reader.lane is Lane.CLIENTS:
-            return Promise.failed(
+            return Future.failed(
                 Busy(f"{len(self.waiting)} reads are already waiting; try again later")
             )
         read = _Read(query, self._scheduler.now + timeout, stale, reader)
@@ -189,7 +189,7 @@ class Reads:
             self._hurried_until = now + HURRY / 2
             ask(self._peers, leader, self._request(), ReadIndexResponse, self._round_timeout)
 
-    def _has_index(self, batch: list[_Read], response: Promise[ReadIndexResponse]) -> None:
+    def _has_index(self, batch: list[_Read], response: Future[ReadIndexResponse]) -> None:
         self._rounds -= 1
         index = response.result().index if response.error is None else None
         if index is None:

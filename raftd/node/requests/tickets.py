@@ -10,7 +10,7 @@ from raftd.node.core import Core
 from raftd.raft.raft import NotLeader
 from raftd.raft.read_index import Witness
 from raftd.raft.update import ReadReady
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.wire.client_messages import KeepAliveRequest, ReadIndexRequest, ReadIndexResponse
 
@@ -24,9 +24,9 @@ class Tickets:
     def __init__(self, core: Core) -> None:
         self._raft = core.raft
         self._scheduler = core.scheduler
-        self._open: dict[int, tuple[Timer, Promise[ReadIndexResponse]]] = {}
+        self._open: dict[int, tuple[Timer, Future[ReadIndexResponse]]] = {}
 
-    def handle(self, request: ReadIndexRequest, sender: str = "") -> Promise[ReadIndexResponse]:
+    def handle(self, request: ReadIndexRequest, sender: str = "") -> Future[ReadIndexResponse]:
         """Return a read index. The sender has reads waiting, so also send it entries and commits
         without delay."""
         if sender:
@@ -35,13 +35,13 @@ class Tickets:
 
     def ask(
         self, request: ReadIndexRequest | KeepAliveRequest, sender: str, *, needs_index: bool
-    ) -> Promise[ReadIndexResponse]:
+    ) -> Future[ReadIndexResponse]:
         witness = Witness(sender, request.term, request.saved_index)
         try:
             ticket = self._raft.read_index(witness, needs_index=needs_index)
         except NotLeader:
-            return Promise.done(_NO_INDEX)
-        response: Promise[ReadIndexResponse] = Promise()
+            return Future.done(_NO_INDEX)
+        response: Future[ReadIndexResponse] = Future()
         late = trio.current_time() + request.timeout_ms / 1000
         timer = self._scheduler.at(late, partial(response.set, _NO_INDEX))
         self._open[ticket] = (timer, response)

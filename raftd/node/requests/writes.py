@@ -29,12 +29,12 @@ from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import NO_LEADER
-from raftd.node.requests.batches import RETRY_INTERVAL, Batch, Batches
+from raftd.node.requests.batches import RETRY_INTERVAL, Batch, ForwardBatches
 from raftd.node.requests.entry_size import EntrySize
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.scheduler.sweep import Sweep
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
@@ -64,7 +64,7 @@ class Writes:
         after many were removed."""
         self._ids = count((core.disk.identity.incarnation % 2**31) << 32)
         """Command ids. They begin with a random number, so they are unique in the cluster."""
-        self._batches = Batches(core, peers, self)
+        self._batches = ForwardBatches(core, peers, self)
         self._queue: Batch = {}
         self._pauses = False
         """Whether the leader has just refused a batch."""
@@ -76,8 +76,8 @@ class Writes:
         applier.on_applied.append(self._applied)
         applier.on_skipped.append(self._skipped)
 
-    def propose(self, body: bytes, *, uid: int, timeout: float) -> Promise[bytes]:
-        """Queue a command, and return the promise of its result. May fail with TooLarge, Busy,
+    def propose(self, body: bytes, *, uid: int, timeout: float) -> Future[bytes]:
+        """Queue a command, and return the future of its result. May fail with TooLarge, Busy,
         NoQuorum, OutcomeUnknown, Refused."""
         oldest = self._oldest
         if oldest is None or oldest.is_done or oldest.abandoned:
@@ -87,9 +87,9 @@ class Writes:
         payload = encode_command(Command(id_, uid, self._state.name, body, oldest_id))
         size = len(payload)
         if size > self._size.safe and size > self._size.limit:
-            return Promise.failed(TooLarge(size, self._size.limit))
+            return Future.failed(TooLarge(size, self._size.limit))
         if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
-            return Promise.failed(Busy(TOO_MUCH))
+            return Future.failed(Busy(TOO_MUCH))
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
         self._scheduler.soon(self._carry)

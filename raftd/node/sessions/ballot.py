@@ -10,14 +10,14 @@ import trio
 from raftd.node.lag import Lag
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import SessionsResponse, Voters
 
 
 class Ballot:
     """The responses to one request. `calls` has each voter's pending call, with its own timeout."""
 
-    def __init__(self, calls: dict[str, Promise[SessionsResponse]], lag: Lag) -> None:
+    def __init__(self, calls: dict[str, Future[SessionsResponse]], lag: Lag) -> None:
         self._lag = lag
         self._waiting = len(calls)
         self._arrived = trio.lowlevel.ParkingLot()
@@ -28,7 +28,7 @@ class Ballot:
         for name, call in calls.items():
             call.when_done(partial(self._take, name))
 
-    def _take(self, name: str, call: Promise[SessionsResponse]) -> None:
+    def _take(self, name: str, call: Future[SessionsResponse]) -> None:
         self._waiting -= 1
         if call.error is None:
             response = call.result()

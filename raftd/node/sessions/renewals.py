@@ -16,7 +16,7 @@ from raftd.node.requests.asking import ask, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.sessions.ballot import Ballot
 from raftd.node.sessions.voter import Voter
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import (
     MAX_KEPT_ALIVE,
     KeepAliveResponse,
@@ -48,7 +48,7 @@ class Renewals:
 
     def renew(
         self, ids: Iterable[int], timeout: float = CALL_TIMEOUT, *, grace: bool = False
-    ) -> Promise[KeepAliveResponse]:
+    ) -> Future[KeepAliveResponse]:
         """Renew direct leases for their TTL, plus the grace period if `grace`. Fails with NoQuorum;
         nobody may then rely on them for longer than before."""
         return attempt(self._core, self._renew, tuple(ids), timeout, grace)
@@ -88,7 +88,7 @@ class Renewals:
         }
         return Ballot(calls, self._lag)
 
-    def handle(self, request: SessionsRequest) -> Promise[SessionsResponse]:
+    def handle(self, request: SessionsRequest) -> Future[SessionsResponse]:
         self._lag.saw_applied(request.applied_index)
         if request.action == "announce":
             return attempt(self._core, self._prepare_for_pause)

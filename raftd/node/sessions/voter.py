@@ -24,7 +24,7 @@ from raftd.node.core import Core
 from raftd.node.requests.lease_times import CLOCK_ERROR, GRACE
 from raftd.node.requests.reads import Reads
 from raftd.raft.configuration import Configuration
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.queries import Lease, LeasesFound
@@ -72,10 +72,10 @@ class Voter:
 
     # ---- requests
 
-    def handle(self, request: SessionsRequest) -> Promise[SessionsResponse]:
+    def handle(self, request: SessionsRequest) -> Future[SessionsResponse]:
         """Handle a request about leases. Fails with NoQuorum if the copy of them is too old."""
         if request.action != "list" and not self._is_settled:
-            return Promise.failed(NoQuorum(f"{self._state.name} is not up to date"))
+            return Future.failed(NoQuorum(f"{self._state.name} is not up to date"))
         now, ids = trio.current_time(), request.ids
         if request.action == "refuse":
             self.refuse({id_: self._why_lost(id_) or EXPIRED for id_ in ids})
@@ -86,7 +86,7 @@ class Voter:
         elif request.action != "list":
             ages_ms = tuple(math.floor(self.age(id_, now) * 1000) for id_ in ids)
         applied = self._applier.applied_index
-        return Promise.done(SessionsResponse(self._voters, applied, (*lost.items(),), ages_ms))
+        return Future.done(SessionsResponse(self._voters, applied, (*lost.items(),), ages_ms))
 
     def _renew(self, ids: set[int], time: float) -> None:
         for id_ in ids:

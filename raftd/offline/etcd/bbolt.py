@@ -27,7 +27,7 @@ class Malformed(ValueError):
     """The file is invalid. The message gives the reason."""
 
 
-def begins_like_one(file: BinaryIO) -> bool:
+def is_bbolt_file(file: BinaryIO) -> bool:
     """Return whether the file begins like a bbolt database."""
     file.seek(HEADER.size)
     return file.read(len(MAGIC)) == MAGIC

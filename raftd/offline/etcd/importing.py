@@ -34,7 +34,7 @@ from raftd.state_machine.kv.intervals import VISIBLE
 from raftd.state_machine.kv.schema import event_id, revision_of
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
-from raftd.storage.backup import Backup, NoBackup
+from raftd.storage.backup import Backup, InvalidBackup
 from raftd.storage.files import REAL_FILES
 
 MAX_VALUE_BYTES = 2 << 20
@@ -79,7 +79,7 @@ class EtcdSource:
             self._snapshot = found = Snapshot(file)
             self._users = Users(Reader(file, found.size))
         if found.revision > founding.MAX_FIRST_INDEX - founding.LEAST_GAP:
-            raise NoBackup(f"{self._name}: revision {found.revision} is too high for raftd")
+            raise InvalidBackup(f"{self._name}: revision {found.revision} is too high for raftd")
         # The cluster ID is derived from this, so hosts that disagree about leases reject each
         # other. The same applies to hosts with raftd 0.2, which does not import users.
         users = b"users" if self._users.clients else b""
@@ -171,7 +171,7 @@ class EtcdSource:
             leases.begin_anew(cursor, first_index)
 
     def _refuse(self, what: str) -> NoReturn:
-        raise NoBackup(
+        raise InvalidBackup(
             f"{self._name}: raftd does not support {what}. Delete this data in etcd, compact etcd,"
             " and save a new snapshot"
         )
@@ -181,7 +181,7 @@ class EtcdSource:
         try:
             yield
         except Malformed as error:
-            raise NoBackup(
+            raise InvalidBackup(
                 f"{self._name}: not a valid etcd snapshot: {error}; create one with"
                 " `etcdctl snapshot save`"
             ) from error

@@ -34,9 +34,9 @@ class Users:
         self.clients: dict[str, Client] = {}
         self.left_out: list[str] = []
         """A description of each user or permission that could not be imported."""
-        self.were_checked = (b"authEnabled", b"\1") in database.pairs(b"auth")
+        self.auth_enabled = (b"authEnabled", b"\1") in database.pairs(b"auth")
         """Whether authentication was enabled in etcd."""
-        if not self.were_checked:
+        if not self.auth_enabled:
             return
         try:
             self._roles = {
@@ -98,7 +98,7 @@ class Users:
             )
         for each in dict.fromkeys(self.left_out):
             say.warning(f"not imported: {each}")
-        if self.were_checked:
+        if self.auth_enabled:
             for each in _advice(port):
                 say.warning(each)
 

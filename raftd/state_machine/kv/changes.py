@@ -33,7 +33,7 @@ _COUNT = f"SELECT count(*) FROM items WHERE {_LEASED}"  # noqa: S608
 _LEASE = "SELECT closed, keys, (SELECT lease FROM items WHERE key = ?) FROM leases WHERE id = ?"
 
 
-class TooMuch(Exception):
+class CommandRefused(Exception):
     """A command or query is refused, for any reason. `code` classifies the message."""
 
     def __init__(self, code: Code, reason: str) -> None:
@@ -41,8 +41,10 @@ class TooMuch(Exception):
         self.code = code
 
 
-def no_lease(lease: int) -> TooMuch:
-    return TooMuch(Code.NO_SUCH_LEASE, f"there is no lease {lease}: it has ended, or never existed")
+def no_lease(lease: int) -> CommandRefused:
+    return CommandRefused(
+        Code.NO_SUCH_LEASE, f"there is no lease {lease}: it has ended, or never existed"
+    )
 
 
 class Changes:
@@ -53,7 +55,7 @@ class Changes:
         self.copied_bytes = 0
 
     def put(self, cursor: sqlite3.Cursor, entry: Committed, position: int, put: Put) -> bool:
-        """Put a key, and return whether it existed. Raises TooMuch, before any change.
+        """Put a key, and return whether it existed. Raises CommandRefused, before any change.
 
         New keys often come one after the other, and so do keys that exist. Each statement costs a
         search in the table, so the one that was right for the last put is tried first.
@@ -119,7 +121,7 @@ def trimmed(cursor: sqlite3.Cursor) -> int:
 
 
 def _join(cursor: sqlite3.Cursor, lease: int, key: bytes) -> None:
-    """Count `key` as one of the lease's. Raises TooMuch if it cannot be one.
+    """Count `key` as one of the lease's. Raises CommandRefused if it cannot be one.
 
     To count the keys takes 1 ms for 10,000, so it is done only when there may be too many.
     """
@@ -128,13 +130,13 @@ def _join(cursor: sqlite3.Cursor, lease: int, key: bytes) -> None:
         raise no_lease(lease)
     closed, count, before = row
     if closed:
-        raise TooMuch(Code.LEASE_CLOSED, f"lease {lease} was closed: {closed}")
+        raise CommandRefused(Code.LEASE_CLOSED, f"lease {lease} was closed: {closed}")
     if before == lease:
         return
     if count >= MAX_LEASE_KEYS:
         (count,) = cursor.execute(_COUNT, (lease,)).fetchone()
         if count >= MAX_LEASE_KEYS:
-            raise TooMuch(
+            raise CommandRefused(
                 Code.TOO_MANY_KEYS,
                 f"a lease has at most {MAX_LEASE_KEYS} keys, and lease {lease} has them",
             )

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from raftd.errors import Code
 from raftd.state_machine.kv import reading
-from raftd.state_machine.kv.changes import Changes, TooMuch, trimmed
+from raftd.state_machine.kv.changes import Changes, CommandRefused, trimmed
 from raftd.state_machine.kv.commands import Put
 from raftd.state_machine.kv.queries import Item
 from raftd.state_machine.state_machine import Committed
@@ -27,19 +27,21 @@ def revision_in(found: Sequence[Item]) -> int:
 
 
 def compact(cursor: sqlite3.Cursor, entry: Committed, revision: int, changes: Changes) -> bool:
-    """Record a compaction, and return whether there was an earlier one. Raises TooMuch."""
+    """Record a compaction, and return whether there was an earlier one. Raises CommandRefused."""
     if revision <= (last := _compacted(cursor)):
-        raise TooMuch(Code.TRIMMED, f"the history is compacted up to revision {last} already")
+        raise CommandRefused(
+            Code.TRIMMED, f"the history is compacted up to revision {last} already"
+        )
     _check_exists(revision, entry.index - 1)
     return changes.put(cursor, entry, 0, Put(KEY, b"%d" % revision))
 
 
 def check(cursor: sqlite3.Cursor, revision: int, newest: int) -> None:
-    """Raises TooMuch unless a `Select` may read at `revision`."""
+    """Raises CommandRefused unless a `Select` may read at `revision`."""
     if revision > 0:
         _check_exists(revision, newest)
         if revision < (first := max(trimmed(cursor), _compacted(cursor))):
-            raise TooMuch(Code.TRIMMED, f"the history before revision {first} was compacted")
+            raise CommandRefused(Code.TRIMMED, f"the history before revision {first} was compacted")
 
 
 def _compacted(cursor: sqlite3.Cursor) -> int:
@@ -49,4 +51,4 @@ def _compacted(cursor: sqlite3.Cursor) -> int:
 def _check_exists(revision: int, newest: int) -> None:
     if revision > newest:
         reason = f"there is no revision {revision} yet: the newest is {newest}"
-        raise TooMuch(Code.FUTURE_REVISION, reason)
+        raise CommandRefused(Code.FUTURE_REVISION, reason)

@@ -14,7 +14,7 @@ import sqlite3
 
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
-from raftd.state_machine.kv.changes import TooMuch, no_lease
+from raftd.state_machine.kv.changes import CommandRefused, no_lease
 from raftd.state_machine.kv.commands import (
     MAX_CHANGES,
     BaseCommand,
@@ -59,8 +59,8 @@ def concern(command: BaseCommand) -> bool:
 def check(
     cursor: sqlite3.Cursor, daemon_uid: int, operation: BaseCommand, most: int = MAX_CHANGES
 ) -> None:
-    """Raise TooMuch if only an administrator may execute `operation` now. Only `most` keys of a
-    deletion are checked, because a command that deletes more is refused anyway."""
+    """Raise CommandRefused if only an administrator may execute `operation` now. Only `most` keys
+    of a deletion are checked, because a command that deletes more is refused anyway."""
     if isinstance(operation, Put) and operation.lease:
         _check_lease(cursor, daemon_uid, operation)
     elif isinstance(operation, (LeaseRevoke, LeaseClose)):
@@ -82,7 +82,9 @@ def check(
         _LOCK_KEYS.format(keys), (*limits, max(0, most))
     ).fetchall():
         if _is_administrators(uid, node, daemon_uid):
-            raise TooMuch(Code.NOT_PERMITTED, f"the key {_shown(key)} is for a lock of {_WHOSE}")
+            raise CommandRefused(
+                Code.NOT_PERMITTED, f"the key {_shown(key)} is for a lock of {_WHOSE}"
+            )
 
 
 def entry_key(client: str) -> bytes:
@@ -91,16 +93,16 @@ def entry_key(client: str) -> bytes:
 
 
 def check_entry(cursor: sqlite3.Cursor, wanted: OnBehalf, feature_level: int) -> None:
-    """Raise TooMuch if the remote client's entry has changed since a node looked up its rights."""
+    """Raise CommandRefused if the client's entry has changed since a node looked up its rights."""
     if not isinstance(wanted, OnBehalfOfClient):
         if feature_level >= OnBehalfOfClient.feature_level:
             reason = "the node that sent this command has not applied feature level 4 yet"
-            raise TooMuch(Code.NOT_UPGRADED, reason)
+            raise CommandRefused(Code.NOT_UPGRADED, reason)
     elif wanted.entry_revision:
         statement = "SELECT event FROM items WHERE key = ?"
         row = cursor.execute(statement, (entry_key(wanted.client),)).fetchone()
         if row is None or revision_of(row[0]) != wanted.entry_revision:
-            raise TooMuch(Code.UNAVAILABLE, OUTDATED)
+            raise CommandRefused(Code.UNAVAILABLE, OUTDATED)
 
 
 def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:
@@ -118,13 +120,13 @@ def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCom
             keys = cursor.execute("SELECT key FROM items WHERE lease = ? AND lease != 0", (lease,))
             if not all(key.startswith(wanted.limits) for (key,) in keys.fetchall()):
                 reason = f"lease {lease} has keys that this client may not delete"
-                raise TooMuch(Code.NOT_PERMITTED, reason)
+                raise CommandRefused(Code.NOT_PERMITTED, reason)
 
 
 def _check_client(cursor: sqlite3.Cursor, client: str, lease: int) -> None:
     owner = cursor.execute("SELECT node FROM leases WHERE id = ?", (lease,)).fetchone()
     if owner is not None and writers.parts(owner[0])[1] not in {client, writers.IMPORTED}:
-        raise TooMuch(Code.NOT_PERMITTED, f"lease {lease} belongs to somebody else")
+        raise CommandRefused(Code.NOT_PERMITTED, f"lease {lease} belongs to somebody else")
 
 
 def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
@@ -137,16 +139,16 @@ def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
                 left += dict.fromkeys((*each.then, *each.otherwise))
             else:
                 check(cursor, wanted.daemon_uid, each)
-    except TooMuch as error:
+    except CommandRefused as error:
         return Vetted(error.code, str(error))
     return Vetted()
 
 
 def _check_owner(cursor: sqlite3.Cursor, daemon_uid: int, lease: int) -> bool:
-    """Raise TooMuch if an administrator owns the lease. Otherwise return whether it exists."""
+    """Raise CommandRefused if an administrator owns the lease. Else return whether it exists."""
     owner = cursor.execute("SELECT uid, node FROM leases WHERE id = ?", (lease,)).fetchone()
     if owner is not None and _is_administrators(owner[0], owner[1], daemon_uid):
-        raise TooMuch(Code.NOT_PERMITTED, f"lease {lease} belongs to {_WHOSE}")
+        raise CommandRefused(Code.NOT_PERMITTED, f"lease {lease} belongs to {_WHOSE}")
     return owner is not None
 
 
@@ -158,7 +160,7 @@ def _check_lease(cursor: sqlite3.Cursor, daemon_uid: int, put: Put) -> None:
         statement = "SELECT 1 FROM items WHERE key = ? AND lease != ?"
         if cursor.execute(statement, (put.key, put.lease)).fetchone():
             reason = f"the key {_shown(put.key)} exists, so it cannot queue for a lock: delete it"
-            raise TooMuch(Code.NOT_PERMITTED, reason)
+            raise CommandRefused(Code.NOT_PERMITTED, reason)
 
 
 def _is_administrators(uid: int, node: str, daemon_uid: int) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
-from raftd.state_machine.kv.changes import TooMuch, trimmed
+from raftd.state_machine.kv.changes import CommandRefused, trimmed
 from raftd.state_machine.kv.commands import MAX_CHANGES, MAX_RANGE
 from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.packing import PLAIN_BYTES, Packed
@@ -76,7 +76,7 @@ WITH RECURSIVE chain (event) AS (
 
 
 def history(cursor: sqlite3.Cursor, wanted: History) -> Events:
-    """Return a page of changes, newest first. A page never splits a revision. Raises TooMuch."""
+    """Return a page of changes, newest first, in whole revisions. Raises CommandRefused."""
     limit = min(wanted.limit, MAX_RANGE)
     events: list[Event] = []
     total = key_bytes = 0
@@ -94,7 +94,9 @@ def history(cursor: sqlite3.Cursor, wanted: History) -> Events:
 def _check_keys(size: float, revision: int) -> None:
     if size > MAX_KEYS_BYTES:
         reason = f"the keys that revision {revision} deleted have more than {MAX_KEYS_BYTES} bytes"
-        raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: ask for fewer keys, or other revisions")
+        raise CommandRefused(
+            Code.READS_TOO_MUCH, f"{reason}: ask for fewer keys, or other revisions"
+        )
 
 
 def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...]]:
@@ -129,7 +131,7 @@ def _earlier(cursor: sqlite3.Cursor, wanted: History) -> Iterator[tuple[Any, ...
 
 def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> Followed | Trimmed:
     """Return the changes after a revision, oldest first: at most MAX_FOLLOWED_BYTES, or a single
-    revision. Raises TooMuch."""
+    revision. Raises CommandRefused."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
@@ -146,7 +148,7 @@ def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> 
             break
         previous_bytes += len(found.previous.value) if found.previous else 0
         if previous_bytes > wanted.previous_bytes:
-            raise TooMuch(
+            raise CommandRefused(
                 Code.READS_TOO_MUCH,
                 f"the values that revision {found.revision} replaced have more than"
                 f" {wanted.previous_bytes} bytes: watch without previous values, or after it",
@@ -183,7 +185,7 @@ def latest(cursor: sqlite3.Cursor, wanted: Latest, applied_index: int) -> Follow
 
 
 def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys | Trimmed:
-    """Return the keys that changed after a revision, up to `Keys.last`. Raises TooMuch."""
+    """Return the keys that changed after a revision, up to `Keys.last`. Raises CommandRefused."""
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)

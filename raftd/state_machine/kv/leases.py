@@ -11,7 +11,7 @@ from typing import Any
 
 from raftd.errors import EXPIRED, Code
 from raftd.state_machine.kv import writers
-from raftd.state_machine.kv.changes import TooMuch, delete_leased
+from raftd.state_machine.kv.changes import CommandRefused, delete_leased
 from raftd.state_machine.kv.commands import (
     MAX_CHANGES,
     Changed,
@@ -47,7 +47,7 @@ _INSERT = (
 
 
 def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Changed:
-    """Execute a lease command, and return its result. Raises TooMuch."""
+    """Execute a lease command, and return its result. Raises CommandRefused."""
     match command:
         case LeaseGrant():
             return _grant(cursor, entry, command)
@@ -108,7 +108,7 @@ def _lease(row: tuple[Any, ...]) -> Lease:
 
 def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Changed:
     if _exists(cursor, FOUNDING):
-        raise TooMuch(
+        raise CommandRefused(
             Code.UNAVAILABLE,
             "this cluster was made from older data about a minute ago, and grants no lease yet:"
             " somebody may still hold one that it does not know",
@@ -116,7 +116,7 @@ def _grant(cursor: sqlite3.Cursor, entry: Committed, grant: LeaseGrant) -> Chang
     is_direct = isinstance(grant, SessionGrant)
     id_ = entry.index if is_direct else grant.id or entry.index
     if _exists(cursor, id_):
-        raise TooMuch(Code.LEASE_EXISTS, f"lease {id_} exists already")
+        raise CommandRefused(Code.LEASE_EXISTS, f"lease {id_} exists already")
     cursor.execute(_INSERT, (id_, entry.index, grant.ttl_ms, "", entry.node, entry.uid))
     if is_direct:
         cursor.execute("UPDATE leases SET direct = 1 WHERE id = ?", (id_,))

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 
 from raftd.errors import Code
 from raftd.state_machine.kv import writers
-from raftd.state_machine.kv.changes import TooMuch
+from raftd.state_machine.kv.changes import CommandRefused
 from raftd.state_machine.kv.commands import MAX_CHANGES
 from raftd.state_machine.kv.queries import Claim, Claims, Locks, Queue, Queued
 from raftd.state_machine.kv.schema import bounds
@@ -63,7 +63,8 @@ class Holders:
 
     def token(self, lock: bytes, token: int) -> int:
         """Return the holder's token, which is the revision that created its key, or 0 if the lock
-        is free. With several holders, return `token` if it is one of theirs. Raises TooMuch."""
+        is free. With several holders, return `token` if it is one of theirs. Raises
+        CommandRefused."""
         if lock not in self._found:
             self._found[lock] = self._read(lock)
         oldest, tokens = self._found[lock]
@@ -81,10 +82,10 @@ class Holders:
             if self._most < math.inf:
                 name = name[:100]  # a result is small, but released commands keep theirs
             reason = f"more than {MAX_CHANGES} keys begin with {name}/: give the lock another name"
-            raise TooMuch(Code.TOO_MANY_KEYS, reason)
+            raise CommandRefused(Code.TOO_MANY_KEYS, reason)
         if self._count > self._most:
             reason = f"more than {self._most} keys begin with the names of these locks"
-            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: compare fewer locks at a time")
+            raise CommandRefused(Code.READS_TOO_MUCH, f"{reason}: compare fewer locks at a time")
         holds: dict[int, bool] = {}
         for older, (token, _, end) in enumerate(_queue(self._cursor, lock, MAX_HOLDERS)):
             holds.setdefault(token, older < _parts_as_released(end)[1])

@@ -19,7 +19,7 @@ from time import thread_time
 
 from raftd.errors import Code
 from raftd.state_machine.kv import compaction, listings, transacting
-from raftd.state_machine.kv.changes import TooMuch, trimmed
+from raftd.state_machine.kv.changes import CommandRefused, trimmed
 from raftd.state_machine.kv.commands import Decided, Select, Transaction
 from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.packing import PLAIN_BYTES
@@ -71,7 +71,7 @@ _FILTERS = {
 def answer(
     cursor: sqlite3.Cursor, wanted: Select | Transaction | Recall, applied_index: int
 ) -> Found | Transacted | Recalled | Measured | Trimmed:
-    """Answer a query with items, or with listings if they are too large. Raises TooMuch."""
+    """Answer a query with items, or with listings if they are too large. Raises CommandRefused."""
     if isinstance(wanted, Recall) and wanted.listed:
         return listings.answer(cursor, wanted.listed, applied_index)
     try:
@@ -120,7 +120,7 @@ class _Reader:
         """Read from the state after `event`, or from the newest state if that is None."""
         if thread_time() > self._deadline:
             reason = f"the reads of this transaction take more than {MAX_SECONDS:g} s"
-            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: read less at a time")
+            raise CommandRefused(Code.READS_TOO_MUCH, f"{reason}: read less at a time")
         search = _Search(self._cursor, wanted, event)
         if wanted.count_only:
             return Found((), search.count(), False, self.applied_index)
@@ -157,7 +157,7 @@ class _Lister(_Reader):
         self._keys += len(events)
         if len(events) > most or self._keys > MAX_KEYS:
             reason = f"the response would have more than {most} keys"
-            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
+            raise CommandRefused(Code.READS_TOO_MUCH, f"{reason}: set a limit, and read in pages")
         count = search.count() if more or search.filters else len(events)
         listing = Listing(events, wanted.keys_only) if events else None
         return Found((), count, more, self.applied_index, listing)
@@ -219,7 +219,7 @@ class _Search:
         sizes = self._versions("length(events.value) AS size")
         if self._execute(f"SELECT total(size) FROM ({sizes})").fetchone()[0] > MAX_BYTES:  # noqa: S608
             reason = f"the values to sort have more than {MAX_BYTES} bytes"
-            raise TooMuch(Code.READS_TOO_MUCH, f"{reason}: sort fewer keys")
+            raise CommandRefused(Code.READS_TOO_MUCH, f"{reason}: sort fewer keys")
 
     def _heads(self) -> list[tuple[str, str]]:
         """Return the tables, with conditions for their rows, that give one head for each key."""

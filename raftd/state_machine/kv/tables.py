@@ -30,7 +30,7 @@ from raftd.state_machine.kv import (
     transactions,
     writers,
 )
-from raftd.state_machine.kv.changes import Changes, TooMuch
+from raftd.state_machine.kv.changes import Changes, CommandRefused
 from raftd.state_machine.kv.commands import (
     Changed,
     Command,
@@ -113,7 +113,7 @@ class KeyValueTables:
             if type(wanted) is Get:  # the usual case, which has nothing to pack
                 return encode(reading.get(cursor, wanted.key, applied_index))
             return packing.encode(self._answer(cursor, wanted, applied_index))
-        except TooMuch as error:
+        except CommandRefused as error:
             return encode(Unanswered(error.code, str(error)))
 
     def is_quick(self, query: bytes) -> bool:
@@ -168,15 +168,15 @@ class KeyValueTables:
         if isinstance(command, OnBehalf):
             try:
                 return self._on_behalf(cursor, entry, command)
-            except TooMuch as error:
+            except CommandRefused as error:
                 return Declined(str(error), error.code)
         try:
             return self._do(cursor, entry, command)
-        except TooMuch as error:
+        except CommandRefused as error:
             return Refused(str(error))
 
     def _on_behalf(self, cursor: sqlite3.Cursor, entry: Committed, wanted: OnBehalf) -> Result:
-        """Execute a command with the rights of its user or remote client. Raises TooMuch."""
+        """Execute a command with the rights of its user or remote client. Raises CommandRefused."""
         command, guard = wanted.command, None
         if wanted.client:
             guards.check_entry(cursor, wanted, entry.feature_level)
@@ -202,7 +202,7 @@ class KeyValueTables:
         entry: Committed,
         command: Put | Delete | Txn | Trim | Compact | LeaseCommand,
     ) -> Result:
-        """Execute a command without any check of rights. Raises TooMuch."""
+        """Execute a command without any check of rights. Raises CommandRefused."""
         match command:
             case Put() if 0 < len(command.key) <= MAX_KEY_BYTES:
                 done = self._changes.put(cursor, entry, 0, command)

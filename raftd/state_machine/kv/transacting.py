@@ -12,7 +12,7 @@ from contextlib import nullcontext
 
 from raftd.errors import Code
 from raftd.state_machine.kv import compaction, reading
-from raftd.state_machine.kv.changes import Changes, TooMuch, no_lease
+from raftd.state_machine.kv.changes import Changes, CommandRefused, no_lease
 from raftd.state_machine.kv.commands import (
     Assign,
     Condition,
@@ -67,11 +67,11 @@ class Effort:
         self._bytes = MAX_STORED_BYTES
 
     def spend(self, keys: int, size: int) -> None:
-        """Charge `keys` keys and `size` bytes. Raises TooMuch if that exceeds the budget."""
+        """Charge `keys` keys and `size` bytes. Raises CommandRefused if that exceeds the budget."""
         self.keys -= keys
         self._bytes -= size
         if self.keys < 0 or self._bytes < 0:
-            raise TooMuch(
+            raise CommandRefused(
                 Code.READS_TOO_MUCH,
                 f"a transaction compares at most {MAX_COMPARED_KEYS} keys, and compares or keeps"
                 f" at most {MAX_STORED_BYTES} bytes of stored values: split it",
@@ -120,7 +120,7 @@ def _steps(txn: Transaction, has_failed: Callable[[Transaction], object]) -> Ite
 
 def decide(cursor: sqlite3.Cursor, txn: Transaction, effort: Effort) -> tuple[Failed, list[Step]]:
     """Evaluate the comparisons. Return the first false one of each transaction that is reached,
-    and the operations to execute. Raises TooMuch."""
+    and the operations to execute. Raises CommandRefused."""
     failed: list[tuple[int, ...]] = []
 
     def compare(each: Transaction) -> tuple[int, ...]:
@@ -154,7 +154,7 @@ def run(
     changes: Changes,
     guard: Guard | None = None,
 ) -> Decided | Invalid:
-    """Execute `txn` atomically. Raises TooMuch: as in etcd, first for puts, and then for reads."""
+    """Execute `txn` atomically. Raises CommandRefused: as in etcd, for puts before reads."""
     if is_compare_and_put(txn) and _put_if_equal(cursor, entry, txn, changes, guard):
         return Decided(entry.index, ((),), (1,))
     if (problem := problem_with(txn)) is not None:
@@ -206,7 +206,7 @@ def _put_of(cursor: sqlite3.Cursor, assign: Assign, effort: Effort, changes: Cha
     if assign.keep_value or assign.keep_lease:
         found = reading.get(cursor, assign.key, 0).items
         if not found:
-            raise TooMuch(Code.NO_SUCH_KEY, "a key that does not exist has nothing to keep")
+            raise CommandRefused(Code.NO_SUCH_KEY, "a key that does not exist has nothing to keep")
         effort.spend(0, len(found[0].value))
         if assign.keep_value:
             value = found[0].value
@@ -226,7 +226,7 @@ def _write(
     changes: Changes,
     most: int,
 ) -> int:
-    """Execute one write, and return how many keys it changed. Raises TooMuch."""
+    """Execute one write, and return how many keys it changed. Raises CommandRefused."""
     count = 1
     if isinstance(write, Put):
         changes.put(cursor, entry, done, write)
@@ -234,7 +234,7 @@ def _write(
         count = changes.remove(cursor, entry, done, write, most - done + 1)
     if done + count > most:
         reason = f"a request changes at most {most} keys: delete smaller ranges"
-        raise TooMuch(Code.TOO_MANY_KEYS, reason)
+        raise CommandRefused(Code.TOO_MANY_KEYS, reason)
     return count
 
 

@@ -15,7 +15,7 @@ from typing import Any, assert_never
 
 from raftd.errors import Code
 from raftd.state_machine.kv import locks
-from raftd.state_machine.kv.changes import Changes, TooMuch
+from raftd.state_machine.kv.changes import Changes, CommandRefused
 from raftd.state_machine.kv.commands import (
     MAX_CHANGES,
     MAX_OPERATIONS,
@@ -76,7 +76,7 @@ def run(
     guard: Guard | None = None,
     most_lock_keys: float = math.inf,
 ) -> Decided | Invalid:
-    """Execute `txn` atomically. `guard` is called before each operation. Raises TooMuch."""
+    """Execute `txn` atomically. `guard` is called before each operation. Raises CommandRefused."""
     if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     failed: list[tuple[int, ...]] = []
@@ -115,7 +115,7 @@ def undone_if_refused(cursor: sqlite3.Cursor) -> Iterator[None]:
     cursor.execute("SAVEPOINT txn")
     try:
         yield
-    except TooMuch:
+    except CommandRefused:
         cursor.execute("ROLLBACK TO txn")
         raise
     finally:
@@ -130,7 +130,7 @@ def _do_all(
     changes: Changes,
     guard: Guard | None,
 ) -> tuple[int, ...]:
-    """Execute the operations, and return how many keys each one changed. Raises TooMuch."""
+    """Execute the operations, and return how many keys each one changed. Raises CommandRefused."""
     counts = []
     done = found = size = 0
     for each in operations:
@@ -148,7 +148,7 @@ def _do_all(
                 limit = most + 1 if each.limit is None else max(0, min(each.limit, most))
                 count = changes.delete_prefix(cursor, entry, done, each.prefix, limit)
                 if count > most:
-                    raise TooMuch(
+                    raise CommandRefused(
                         Code.TOO_MANY_KEYS,
                         f"a transaction changes at most {MAX_CHANGES} keys, and there are more with"
                         " this prefix: remove them in parts (limit)",
@@ -157,7 +157,7 @@ def _do_all(
                 items, more = measure(cursor, each)
                 found, size = found + items, size + more
                 if found > 1 and size > MAX_ANSWER_BYTES:
-                    raise TooMuch(
+                    raise CommandRefused(
                         Code.READS_TOO_MUCH,
                         f"what this transaction reads has more than {MAX_ANSWER_BYTES} bytes:"
                         " read less at a time, or without a transaction",

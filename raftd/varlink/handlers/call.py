@@ -30,7 +30,7 @@ class Later(msgspec.Struct, Generic[T], eq=False):
     to_reply: Callable[[T], Reply]
 
     def reply(self, result: Any) -> Reply:
-        """Return the reply for the result of `answer.promise`. Raises CallFailed, CallError."""
+        """Return the reply for the result of `answer.future`. Raises CallFailed, CallError."""
         return self.to_reply(self.answer.decode(result))
 
 

@@ -10,7 +10,7 @@ import msgspec
 from raftd.api import leases as api
 from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.locks import Locks
-from raftd.api.sessions import Held, Session
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.state_machine.kv.queries import Claim, Lease
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
@@ -113,7 +113,7 @@ def _fields(found: Lease | Claim) -> Reply:
     return fields
 
 
-def _held(held: Held) -> Reply:
+def _held(held: LeaseValidity) -> Reply:
     return {"lease": held.id, "ttl_ms": held.ttl_ms, "until_ms": held.until_ms}
 
 

@@ -43,7 +43,7 @@ def test_a_mixed_cluster_refuses_and_loses_nothing():
         assert keys_of(first) == keys
         cluster.wait_until_writable(first, "new")
         wait_until(lambda: REFUSAL in str(first.status()), "the status says why")
-        assert "no command this version knows" not in third.log
+        assert "not a command this version knows" not in third.log
         upgrade(third)
         wait_until_equal(cluster)
         assert keys_of(third) == keys_of(first) != keys

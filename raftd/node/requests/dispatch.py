@@ -1,4 +1,4 @@
-"""Dispatches the requests that other nodes send for their clients: `Answers.answer`."""
+"""Dispatches the requests that other nodes send for their clients: `Dispatcher.answer`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
 from raftd.node.sessions.renewals import Renewals
-from raftd.scheduler.promise import Promise
+from raftd.scheduler.future import Future
 from raftd.wire.client_messages import (
     AgeRequest,
     ClientMessage,
@@ -31,7 +31,7 @@ from raftd.wire.client_messages import (
 )
 
 
-class Answers:
+class Dispatcher:
     def __init__(
         self,
         forwarding: Forwarding,
@@ -56,36 +56,36 @@ class Answers:
         self._reseeding = reseeding
         self._events = events
 
-    def answer(self, sender: str, message: ClientMessage) -> Promise[Any]:  # noqa: C901
+    def answer(self, sender: str, message: ClientMessage) -> Future[Any]:  # noqa: C901
         """Return the response, or `None` if the message is not a request. A failure is meant for
         the sender."""
-        promise: Promise[Any]
+        future: Future[Any]
         match message:
             case ForwardRequest():
-                promise = self._forwarding.handle(sender, message)
+                future = self._forwarding.handle(sender, message)
             case ReadIndexRequest():
-                promise = self._reads.tickets.handle(message, sender)
+                future = self._reads.tickets.handle(message, sender)
             case KeepAliveRequest():
-                promise = self._leases.handle_keep_alive(message, sender)
+                future = self._leases.handle_keep_alive(message, sender)
             case SessionsRequest():
-                promise = self._renewals.handle(message)
+                future = self._renewals.handle(message)
             case AgeRequest():
-                promise = self._leases.handle_age(message)
+                future = self._leases.handle_age(message)
             case ReportRequest():
-                promise = self._report(sender, message)
+                future = self._report(sender, message)
             case TransferRequest():
-                promise = self._leadership.handle_transfer(message)
+                future = self._leadership.handle_transfer(message)
             case DrainRequest():
-                promise = self._leadership.handle_drain(message)
+                future = self._leadership.handle_drain(message)
             case MembersRequest():
-                promise = self._members.handle(message)
+                future = self._members.handle(message)
             case FetchRequest():
-                promise = self._reseeding.handle_fetch(message)
+                future = self._reseeding.handle_fetch(message)
             case _:
-                promise = Promise.done(None)
-        return promise
+                future = Future.done(None)
+        return future
 
-    def _report(self, sender: str, request: ReportRequest) -> Promise[ReportResponse]:
+    def _report(self, sender: str, request: ReportRequest) -> Future[ReportResponse]:
         if request.is_slow:
             self._degradation.suspect(sender)
         return self._events.handle() if request.events else self._status.handle_report(request)

@@ -1,4 +1,4 @@
-"""`Promise`: a result that arrives later. Await it, or register a callback."""
+"""`Future`: a result that arrives later. Await it, or register a callback."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Recipient(Protocol):
         ...
 
 
-class Promise(Generic[T]):
+class Future(Generic[T]):
     """A future result or error. Only the first `set` or `fail` has an effect.
 
     Thousands of calls wait at a time, so a callback needs neither a task nor an event.
@@ -38,28 +38,28 @@ class Promise(Generic[T]):
 
     def __init__(self) -> None:
         self._event: trio.Event | None = None
-        self._callback: Callable[[Promise[T]], None] | None = None
+        self._callback: Callable[[Future[T]], None] | None = None
         self._value: T | None = None
         self._error: Exception | None = None
         self.is_done = False
         self.abandoned = False
-        """Whether a task that awaited this promise was cancelled."""
+        """Whether a task that awaited this future was cancelled."""
         self.recipient: Recipient | None = None
         """The client that waits for the result, or None if there is always room for it."""
 
     @classmethod
-    def done(cls, value: T) -> Promise[T]:
-        promise = cls()
-        promise._value = value
-        promise.is_done = True
-        return promise
+    def done(cls, value: T) -> Future[T]:
+        future = cls()
+        future._value = value
+        future.is_done = True
+        return future
 
     @classmethod
-    def failed(cls, error: Exception) -> Promise[T]:
-        promise = cls()
-        promise._error = error
-        promise.is_done = True
-        return promise
+    def failed(cls, error: Exception) -> Future[T]:
+        future = cls()
+        future._error = error
+        future.is_done = True
+        return future
 
     def set(self, value: T) -> None:
         if not self.is_done:
@@ -77,8 +77,8 @@ class Promise(Generic[T]):
         return self._error
 
     def result(self) -> T:
-        """Return the value, or raise the error. The promise must be done."""
-        # No frame in the error's traceback may refer to this promise. That reference cycle would
+        """Return the value, or raise the error. The future must be done."""
+        # No frame in the error's traceback may refer to this future. That reference cycle would
         # keep all of the caller's locals alive until the garbage collector runs.
         if self._error is not None:
             try:
@@ -87,14 +87,14 @@ class Promise(Generic[T]):
                 del self
         return self._value  # type: ignore[return-value]  # set when it was done
 
-    def when_done(self, callback: Callable[[Promise[T]], None]) -> None:
-        """Call `callback` with this promise when it is done. A promise has one callback."""
+    def when_done(self, callback: Callable[[Future[T]], None]) -> None:
+        """Call `callback` with this future when it is done. A future has one callback."""
         if self.is_done:
             callback(self)
         else:
             self._callback = callback
 
-    def follow(self, other: Promise[T]) -> None:
+    def follow(self, other: Future[T]) -> None:
         """Copy the result of `other`, which must be done."""
         if other._error is not None:
             self.fail(other._error)
@@ -102,7 +102,7 @@ class Promise(Generic[T]):
             self.set(other.result())
 
     async def wait(self) -> T:
-        """Wait until the promise is done. Return its value, or raise its error."""
+        """Wait until the future is done. Return its value, or raise its error."""
         if not self.is_done:
             if self._event is None:
                 self._event = trio.Event()
@@ -129,7 +129,7 @@ class Promise(Generic[T]):
             callback(self)
 
 
-class Work(Promise[T]):
+class Work(Future[T]):
     """The result of a thread. A task that awaits it and is cancelled waits for the thread first."""
 
     __slots__ = ()

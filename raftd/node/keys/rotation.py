@@ -1,4 +1,4 @@
-"""`Renewal.run` rotates this node's key: once a year, and when an administrator requests it.
+"""`KeyRotation.run` rotates this node's key: once a year, and when an administrator requests it.
 
 1. Save a new key, and commit its certificate as the second one.
 2. Present the new certificate when all members have saved that entry.
@@ -33,7 +33,7 @@ KEY_LIFE_MS = 365 * 86_400_000
 LOOK_INTERVAL = 3600.0
 
 
-class Renewal:
+class KeyRotation:
     def __init__(
         self, core: Core, peers: Peers, members: Members, use_key: Callable[[OwnKey], None]
     ) -> None:

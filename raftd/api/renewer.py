@@ -1,4 +1,4 @@
-"""`Keeper` renews the sessions of this node and notifies them of the results.
+"""`SessionRenewer` renews the sessions of this node and notifies them of the results.
 
 One task keeps all sessions alive. In each tick of the shortest one, it sends at most one renewal to
 the voters, and one keep-alive to the leader for sessions from before feature level 4. While there
@@ -15,7 +15,7 @@ from functools import partial
 import trio
 
 from raftd.api import waiters
-from raftd.api.sessions import Held, Session
+from raftd.api.sessions import LeaseValidity, Session
 from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, tick
@@ -33,7 +33,7 @@ TOLD_AT_ONCE = 128
 GONE = "it has expired or was revoked"
 
 
-class Keeper:
+class SessionRenewer:
     """A session is kept alive as long as it is in `sessions`, but see raftd.api.waiters."""
 
     def __init__(self, node: Node, boot_clock: Callable[[], float]) -> None:
@@ -47,7 +47,7 @@ class Keeper:
         """Until this trio time, each renewal of direct leases requests the grace period."""
         node.renewals.on_announced.append(self._prepare_for_pause)
 
-    def begin(self, held: Held) -> Session:
+    def begin(self, held: LeaseValidity) -> Session:
         self.lose(held.id, "it was resumed on another connection")
         session = self.sessions[held.id] = Session(held)
         self._pause.deadline = min(self._pause.deadline, trio.current_time() + tick(held.ttl_ms))
@@ -58,7 +58,7 @@ class Keeper:
 
     def adjust(self, session: Session, lease: Lease) -> None:
         """Set the TTL and renewal path of a session inherited from an earlier daemon process."""
-        session.held = Held(lease.id, lease.ttl_ms, 0, lease.direct)
+        session.held = LeaseValidity(lease.id, lease.ttl_ms, 0, lease.direct)
         self._pause.cancel()
 
     async def keep_all(self) -> None:
