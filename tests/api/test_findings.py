@@ -201,7 +201,8 @@ def test_backups(tmp_path, monkeypatch):
 
 
 def test_the_manual_has_each_code_with_its_severity_and_whether_it_blocks():
-    page = (Path(__file__).parents[2] / "docs/monitoring.md").read_text()
-    page = page.partition("## If the node does not answer")[0]
-    rows = re.findall(r"^\| `([a-z-]+)` \| (warning|critical)(, blocks)? \|", page, re.MULTILINE)
+    page = (Path(__file__).parents[2] / "docs/findings.md").read_text()
+    page = page.partition("## If the node does not respond")[0]
+    entry = r"^### ([a-z-]+)\n\nSeverity: (warning|critical)\.( Blocks a reboot\.)?$"
+    rows = re.findall(entry, page, re.MULTILINE)
     assert {code: (severity, bool(blocks)) for code, severity, blocks in rows} == CODES
