@@ -133,7 +133,7 @@ class Demo:
         done = self.raftctl(node, *arguments)
         text = done.stdout.rstrip("\n")
         print(text + "\n" if "\n" in text else text, flush=True)
-        expect(done.returncode == 0, f"raftctl exits with status 0, not {done.returncode}")
+        expect(done.returncode == 0, f"raftctl succeeds (its exit status is {done.returncode})")
         return text
 
     def status(self, node: str) -> dict[str, Any]:

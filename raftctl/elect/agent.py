@@ -35,7 +35,7 @@ STUCK_S = 5.0
 
 
 class Agent:
-    """The long-lived components and shared operations that `Election` and `Service` use."""
+    """The long-lived components and shared operations that `Election` and `HolderStates` use."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
         self.name = queue.unit
@@ -79,7 +79,7 @@ class Agent:
 
     @property
     def standing(self) -> str:
-        """The status that this host publishes in the queue, unless `Service` overrides it."""
+        """The status that this host publishes in the queue, unless `HolderStates` sets it."""
         if self.tenure.may_be_running and self.runner.root.is_active:
             return Status.RUNS
         check = self.standby_check

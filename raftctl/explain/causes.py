@@ -62,7 +62,7 @@ def cause_of(records: Records, leader: str, term: int) -> Cause:
         return Cause("unknown", (), "not recorded", remedy, f"why the term ended: {gap}")
     unknown = "whether it was killed, frozen or partitioned: only its own events can show that"
     text = (
-        f"the leader {leader} stopped sending heartbeats, and"
+        f"the leader {leader} became unreachable, and"
         f" {records.missing.get(leader, 'has no record')}"
     )
     return Cause("silent", (leader,), text, remedy, unknown)

@@ -35,7 +35,7 @@ ABSENCE_S = 5.0
 def restart_node(session: Session, host: RebootHost, unit: str) -> str:
     """Restart the systemd unit of the node, and return the node's name when the node works again.
 
-    Raises Later if it is not this host's turn, and Failure."""
+    Raises Postponed if it is not this host's turn, and Failure."""
     if not host.try_lock():
         raise Postponed("another `raftctl restart` or `raftctl reboot` is running on this host")
     if host.is_stopping():

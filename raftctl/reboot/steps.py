@@ -47,7 +47,7 @@ class Steps:
         self._say = say
 
     def next(self, why_not: Callable[[], str | None]) -> None:
-        """Perform the next step that is due on this host. Raises Later, Failure.
+        """Perform the next step that is due on this host. Raises Postponed, Failure.
 
         `why_not` returns why this host should not reboot now, or None."""
         if not self._host.try_lock():
@@ -117,7 +117,7 @@ class Steps:
             raise
 
     def _check_idle(self, name: str) -> None:
-        """Raise Later if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
+        """Raise Postponed if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
         reason = next(work.unfinished(self._session, self._host), None)
         if reason := reason or self._why_blocked(name):
             raise Postponed(reason)

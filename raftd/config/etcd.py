@@ -13,7 +13,7 @@ from raftd.config.urls import Url, urls
 
 
 def _version(value: object) -> str:
-    """Validate an etcd version number. Raises Wrong."""
+    """Validate an etcd version number. Raises InvalidSetting."""
     if not isinstance(value, str) or not re.fullmatch(r"3(\.(0|[1-9][0-9]{0,3})){2}", value):
         raise settings.InvalidSetting(
             f'{settings.show(value)} is not an etcd 3 version; use three numbers, as in "3.5.30"'

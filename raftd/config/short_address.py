@@ -10,13 +10,13 @@ DEFAULT_PORT = 7001
 
 
 def encrypted(place: str) -> str:
-    """Expand a short address to a tls+tcp:// address. Raises settings.Wrong."""
+    """Expand a short address to a tls+tcp:// address. Raises InvalidSetting."""
     host, port = split(place)
     return settings.dialable_url(f"tls+tcp://{host}:{DEFAULT_PORT if port is None else port}")
 
 
 def split(place: str) -> tuple[str, int | None]:
-    """Return the host and the port, with brackets around an IPv6 host. Raises settings.Wrong."""
+    """Return the host and the port, with brackets around an IPv6 host. Raises InvalidSetting."""
     rest = place.removeprefix("tls+").removeprefix("tcp://")
     try:
         return (f"[{rest}]" if ipaddress.ip_address(rest).version == 6 else rest), None

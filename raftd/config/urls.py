@@ -16,7 +16,7 @@ class Url(Address, frozen=True):
 
 
 def parse_url(text: object) -> Url:
-    """Parse an http:// or https:// URL. Raises Wrong."""
+    """Parse an http:// or https:// URL. Raises InvalidSetting."""
     scheme, _, rest = text.strip().partition("://") if isinstance(text, str) else ("", "", "")
     if scheme.lower() not in {"http", "https"}:
         raise InvalidSetting(f"{show(text)} is not a URL; {_EXAMPLE}")
@@ -28,7 +28,7 @@ def parse_url(text: object) -> Url:
 
 
 def urls(value: object) -> tuple[Url, ...]:
-    """Parse a list of URLs, or a comma-separated string as in etcd's options. Raises Wrong."""
+    """Parse a list of URLs, or a comma-separated string as in etcd. Raises InvalidSetting."""
     if isinstance(value, str):
         value = value.split(",") if value else []
     found = tuple(map(parse_url, value if isinstance(value, list) else [value]))

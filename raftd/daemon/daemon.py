@@ -235,7 +235,7 @@ async def _serve(
             "%s started: raftd %s, listening on %s, data in %s",
             config.name,
             raftd.__version__,
-            config.listen or "no port",
+            config.listen or "no peer port",
             config.data_dir,
             extra=journal.fields("node-started", index=node.core.state.log.last_index),
         )

@@ -3,7 +3,8 @@
 The node abstains from the election that follows, because its longer log could otherwise win it.
 Afterwards it campaigns only as a last resort, whatever its priority, as a drained node does. Both
 times double with each failure, and both expire, so that the only electable node still wins. A
-restart forgets the back-off. Times are multiples of the longest election timeout.
+restart, or a leadership transfer to this node, ends the back-off. Times are multiples of the
+longest election timeout.
 """
 
 from __future__ import annotations

@@ -145,7 +145,7 @@ def _segment_row(each: SegmentFound) -> list[str]:
         str(each.last_term) if some else "-",
         str(each.end),
         str(each.size),
-        each.state if not each.torn else f"ends with an incomplete write of {each.torn} bytes",
+        each.state if not each.torn else f"an unfinished write of {each.torn} bytes at its end",
     ]
 
 

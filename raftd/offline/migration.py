@@ -126,7 +126,8 @@ class _Migration:
             how = f"to recover their keys, run `raftd restore {kept / KEYS}` on a spare node"
         log.warning(
             "raftd 0.1.0 skipped commands that another 0.1.0 release wrote, up to entry %d, so"
-            " their changes are not in the store. %s has a copy of that log; %s (see upgrade.md)",
+            " their changes are not in the store. %s has a copy of that log; %s"
+            " (see upgrade-from-first-release.md)",
             skipped.last,
             kept,
             how,

@@ -26,7 +26,7 @@ class Source(Protocol):
 
     def write_state(self, first_index: int, path: Path) -> None:
         """Create the state file `path` for a cluster whose log begins at `first_index`. Raises
-        NoBackup, OSError."""
+        InvalidBackup, OSError."""
 
     def report(self, target: Path) -> None:
         """Print what was restored to the directory `target`."""
@@ -36,7 +36,7 @@ def open_source(
     file: BinaryIO, config: Config | None, given: str | None, *, keep_leases: bool
 ) -> Source:
     """Detect the format of `file`, and return its source. `given` is the value of --members.
-    Raises NoBackup or OSError, and exits if the options do not fit the format."""
+    Raises InvalidBackup or OSError, and exits if the options do not fit the format."""
     from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
 
     if not bbolt.is_bbolt_file(file):

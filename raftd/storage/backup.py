@@ -72,7 +72,7 @@ class Writer:
         self.size += len(data)
 
     def finish(self, about: Backup) -> None:
-        """Complete the backup; it is durable on return. Raises NoBackup if `about` does not match
+        """Complete the backup and make it durable. Raises InvalidBackup if `about` does not match
         the bytes that were written."""
         sha256 = self._digest.hexdigest()
         if (about.size, about.sha256) != (self.size, sha256):
@@ -107,7 +107,7 @@ def create(path: Path) -> BinaryIO:
 
 def verify(path: Path, progress: Callable[[int], None] = lambda _: None) -> Backup:
     """Verify a whole backup, and return its metadata. `progress` gets the number of bytes checked.
-    Raises NoBackup, OSError."""
+    Raises InvalidBackup, OSError."""
     with path.open("rb") as file:
         about = read(file)
         done = 0
@@ -121,7 +121,7 @@ def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
     """Yield the snapshot in the backup `file` in chunks. `about` is the result of `read`.
 
     The checksum is compared after the last piece, so do not use any piece before the end. Raises
-    NoBackup, OSError.
+    InvalidBackup, OSError.
     """
     file.seek(0)
     digest = hashlib.sha256()
@@ -138,7 +138,7 @@ def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
 
 
 def read(file: BinaryIO) -> Backup:
-    """Return a backup's metadata without reading its snapshot. Raises NoBackup, OSError."""
+    """Return a backup's metadata without reading its snapshot. Raises InvalidBackup, OSError."""
     path = Path(file.name)
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - _END))

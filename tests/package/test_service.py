@@ -153,7 +153,7 @@ def test_damaged_data_is_told_with_its_way_out(host: Machine) -> None:
     assert host.run("systemctl", "start", NODE, check=False).returncode != 0
     assert host.properties(NODE, "NRestarts", "ExecMainStatus")["ExecMainStatus"] == "65"
     told = host.journal("-x", "-t", "raftd")
-    assert "has found damage in its data" in told
+    assert "has found corrupt data" in told
     assert "remove this member and add it again" in told
 
 
@@ -210,7 +210,7 @@ def test_the_journal_has_fields_to_ask_for_and_explains_events(host: Machine) ->
         "PRIORITY": "6",
     }
     assert entry["_SYSTEMD_UNIT"] == "raftd@node1.service"
-    assert "Subject: node1 leads in term 1" in host.journal("-x", "RAFTD_TERM=1")
+    assert "Subject: node1 is the leader in term 1" in host.journal("-x", "RAFTD_TERM=1")
 
 
 def test_root_cannot_run_a_node_that_belongs_to_the_service(host: Machine) -> None:

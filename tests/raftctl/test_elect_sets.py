@@ -115,7 +115,7 @@ def test_an_address_must_not_move_by_itself_and_with_a_unit():
 @pytest.mark.parametrize("name", [BOOT, "network.target", "raftd@node1.service"])
 def test_what_each_host_needs_is_refused_and_left_alone(name):
     verdict = judge(graph(f"{BOOT} pulls network.target"), name, {})
-    assert (verdict.members, "each host needs" in str(verdict.refusal)) == ([], True)
+    assert (verdict.members, "must run on every host" in str(verdict.refusal)) == ([], True)
 
 
 def test_a_target_may_pull_in_only_its_parts_and_what_runs_everywhere():

@@ -44,7 +44,7 @@ class Metrics:
 
     @property
     def is_live(self) -> bool:
-        """The same condition as for systemd's watchdog."""
+        """Whether the event loop runs and the disk is not stalled."""
         return self._node.makes_progress
 
     async def collect(

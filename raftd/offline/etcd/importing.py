@@ -61,7 +61,7 @@ _MISFITS = {
 
 class EtcdSource:
     """A `Source` that reads an etcd snapshot, for a cluster of `members`. `port` is the restored
-    node's [etcd] section. Raises NoBackup, OSError."""
+    node's [etcd] section. Raises InvalidBackup, OSError."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class EtcdSource:
         if not self._keep_leases:
             click.echo(
                 f"Skipped {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
-                " The cluster grants no leases during its first minute; see --keep-leases."
+                " The cluster grants no leases for its first 70 seconds; see --keep-leases."
             )
         self._users.report(self._port)
 
