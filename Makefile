@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
+.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover bench-pacemaker deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -35,6 +35,7 @@ help:
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
 	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
 	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie'
+	@echo 'make bench-pacemaker   failover time and memory of Pacemaker on the same hosts (as root)'
 	@echo 'make deb     the Debian packages, in dist/'
 	@echo 'make release   packages, wheel, source archive and checksums, in dist/release; with'
 	@echo '             KEY=FINGERPRINT also a signed apt repository; REPOSITORY=DIR extends one'
@@ -179,6 +180,9 @@ bench-failover: deb $(VENV)/dev.stamp
 		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
 		$(call option,MINUTES,minutes) $(call option,TTL,ttl) $(call option,SEED,seed) \
 		$(call option,SUITE,system)
+
+bench-pacemaker: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.pacemaker
 
 test-system-all: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/package
