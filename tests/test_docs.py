@@ -31,8 +31,9 @@ from tests.system.waiting import PATIENCE_S, wait_until
 
 ROOT = Path(__file__).parents[1]
 README = ROOT / "README.md"
-PAGES = (*sorted(ROOT.glob("docs/*.md")), README)
-"""The README comes last, because it kills a node."""
+TUTORIAL = ROOT / "docs/local-cluster.md"
+PAGES = (README, *sorted(set(ROOT.glob("docs/*.md")) - {TUTORIAL}), TUTORIAL)
+"""The tutorial comes last, because it kills a node."""
 FOR_DEVELOPERS = [
     ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
 ]
@@ -105,8 +106,8 @@ def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
-    """The home directory of a user who has started the README's cluster."""
-    start = next(command for command, _ in examples(README) if "raftd cluster" in command)
+    """The home directory of a user who has started the tutorial's cluster."""
+    start = next(command for command, _ in examples(TUTORIAL) if "raftd cluster" in command)
     with tempfile.TemporaryDirectory(prefix="raftd-docs-", dir=in_memory()) as name:
         home = Path(name)
         (home / ".venv").symlink_to(sys.prefix)
@@ -176,6 +177,7 @@ def test_the_commands_exist(page: Path) -> None:
                 command = command.get_command(click.Context(command), word) or command
             parameters = command.get_params(click.Context(command, **program.context_settings))
             options |= {name for parameter in parameters for name in parameter.opts}
+            options |= {name for parameter in parameters for name in parameter.secondary_opts}
         assert not isinstance(command, click.Group) or command.invoke_without_command, words
         assert {word for word in words if word.startswith("-") and word != "-"} <= options, words
 
@@ -195,6 +197,11 @@ def test_the_links_lead_somewhere(page: Path) -> None:
         assert heading in anchors, target
 
 
+def test_the_index_lists_every_page() -> None:
+    listed = set(re.findall(r"\]\(([a-z-]+\.md)\)", (ROOT / "docs/index.md").read_text()))
+    assert listed == {page.name for page in PAGES} - {"README.md", "index.md"}
+
+
 def test_the_pages_that_the_package_names_exist() -> None:
     patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*.service")
     patterns += ("etc/*.toml", "packaging/man/*", "packaging/monitoring/*", "packaging/*.catalog")
@@ -205,7 +212,7 @@ def test_the_pages_that_the_package_names_exist() -> None:
 
 
 def test_the_table_of_raftds_keys_has_each_one() -> None:
-    listed = (ROOT / "docs/keys.md").read_text().partition("## Keys of raftd itself")[2]
+    listed = (ROOT / "docs/keys.md").read_text().partition("## Reserved keys")[2]
     names = [value for name, value in vars(keys).items() if name.isupper()]
     assert names
     assert [name for name in names if f"`{name.removeprefix('raftd/')}" not in listed] == []

@@ -1,4 +1,7 @@
-"""The commands of docs/recipes.md, taken from that page. Patroni's are in test_patroni.py."""
+"""Runs the commands of docs/getting-started.md and docs/recipes.md.
+
+Patroni's recipe is in test_patroni.py.
+"""
 
 import json
 import socket
@@ -14,7 +17,7 @@ import pytest
 from tests.package import debian
 from tests.package.elected import moves_from
 from tests.package.hosts import ADDRESSES, CLIENT, Hosts
-from tests.package.pages import follow, recipe
+from tests.package.pages import DOCS, follow, recipe
 
 pytestmark = pytest.mark.long
 
@@ -34,6 +37,20 @@ def hosts(fresh_hosts):
     for host in fresh_hosts.values():
         host.sh("dpkg -i /shared/raftd.deb")
     return fresh_hosts
+
+
+def test_the_getting_started_tutorial(system, shared, tmp_path):
+    tree = debian.system(system.name.partition("-")[0], "nginx-light", "curl")
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("dpkg -i /shared/raftd.deb")
+        follow((DOCS / "getting-started.md").read_text(), hosts)
+        fetch = "curl --silent --fail --max-time 1 http://192.0.2.10/"
+        assert hosts["node3"].until(fetch) == "node1"
+        hosts["node3"].until("raftctl units move nginx node2")
+        assert hosts["node3"].until(fetch) == "node2"
+        hosts.power_off("node2")
+        assert hosts["node3"].until(fetch) in {"node1", "node3"}
 
 
 def test_two_servers_and_a_host_that_only_votes(hosts):
