@@ -66,8 +66,9 @@ class LockQueue:
             if self._applied_index >= token:
                 session.lose("its key was deleted")
         elif allowed != holders and (known is None or known.before):
+            noun = "holder" if allowed == 1 else "holders"
             session.lose(
-                f"other clients allow {allowed} holders of this lock, but this client allows"
+                f"other clients allow {allowed} {noun} of this lock, but this client allows"
                 f" {holders}: all must specify the same number"
             )
         elif known is None or min(before, known.before) < FRONT:

@@ -277,7 +277,9 @@ class Node:
     def _refusal(self, *, stale: bool = False) -> errors.Refused | None:
         """Return the error that sends clients to another node, or None if this node serves them."""
         if (reason := self.core.health.wrong_state) is not None:
-            return errors.Refused(f"{reason}; use another node", code=errors.Code.UNAVAILABLE)
+            return errors.Refused(
+                f"use another node, because {reason}", code=errors.Code.UNAVAILABLE
+            )
         state = self.core.state
         if not stale and state.role is not LEADER and state.is_removed:
             return errors.Refused(
