@@ -1,4 +1,4 @@
-"""`raftctl clients`: manages the credentials and access rights of etcd clients."""
+"""`raftctl clients`: manages the credentials and permissions of etcd clients."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _CA = "raftctl clients ca > ca.pem"
 )
 @click.pass_context
 def clients(ctx: click.Context) -> None:
-    """Manage authentication and access rights of etcd clients.
+    """Manage the credentials and permissions of etcd clients.
 
     If the etcd port has an https:// address, each client needs a certificate or a password, and
-    access rights for its keys. The client list applies to all nodes. Without a subcommand, this
+    permissions for its keys. The client list applies to all nodes. Without a subcommand, this
     command lists the clients.
     """
     if ctx.invoked_subcommand is None:
@@ -50,7 +50,7 @@ clients.add_command(key)
 )
 @pass_session
 def list_clients(session: Session, stale: bool) -> None:
-    """List the clients and their access rights.
+    """List the clients and their permissions.
 
     Certificates are identified by the first digits of their SHA-256 fingerprint.
     """
@@ -124,14 +124,15 @@ def add(
     password: bool | None,
     common_name: bool,
 ) -> None:
-    """Add a client, or update its credentials and rights.
+    """Add a client, or update its credentials and permissions.
 
     FILE contains one or more client certificates; "-" reads them from standard input. If you add a
     client without FILE or --password, it must present a certificate with the common name NAME,
     issued by your own CA (ca_file in [etcd]).
 
-    An existing client keeps the credentials that you do not specify. Its rights are replaced,
-    unless you only set or remove its password. Changing the rights closes the client's connections.
+    An existing client keeps the credentials that you do not specify. Its permissions are replaced,
+    unless you only set or remove its password. Changing the permissions closes the client's
+    connections.
     """
     keeps_rights = password is not None and not (everything or read or write)
     if everything == bool(read or write) and not keeps_rights:

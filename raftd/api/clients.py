@@ -275,7 +275,7 @@ def _validate_name(name: str) -> None:
 
 def _validate(client: Client) -> None:
     if client.all == bool(client.read or client.write):
-        raise Invalid("a client needs either prefixes to read or write, or all rights")
+        raise Invalid("a client needs either prefixes to read or write, or all permissions")
     if any(each.startswith(PREFIX) for each in (*client.read, *client.write)):
         raise Invalid(f'remote clients cannot access keys under "{PREFIX.decode()}"')
     if len(client.encode()) > MAX_CLIENT_BYTES:
@@ -289,7 +289,7 @@ def _warnings(name: str, client: Client, ports: dict[str, Port | None]) -> Itera
         if port is not None and port.plaintext:
             yield (
                 f"{member} serves plaintext at {', '.join(port.plaintext)}: anyone who can connect"
-                " has all rights without a certificate; remove the URL from listen in [etcd]"
+                " has all permissions without a certificate; remove the URL from listen in [etcd]"
             )
     known = [port for port in ports.values() if port is not None]
     has_ca = client.is_known_by_common_name and any(port.has_ca_file for port in known)

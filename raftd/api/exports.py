@@ -52,7 +52,7 @@ class Exports:
         Raises CallFailed, and OSError (ENOSPC if the disk would run low on space)."""
         check_interval(caller, Action.READ, b"", NO_END)
         if caller.rights is not None:
-            raise NotPermitted("only a client with all rights may copy all keys and leases")
+            raise NotPermitted("only a client with all permissions may copy all keys and leases")
         core = self._node.core
         async with self._turn:
             check_member(self._node)

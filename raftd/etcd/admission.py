@@ -127,7 +127,7 @@ class Admission:
             return Caller.remote(client_list.PLAINTEXT + client.host, hash(client.host))
         entry = self._list.entry(client)
         if entry is _UNLISTED and self._list.is_current and not self.has_password(client.name):
-            sentence = 'client "%s" at %s has no rights; run `raftctl clients add` to grant some'
+            sentence = 'client "%s" at %s has no permissions; run `raftctl clients add`'
             log.warning(sentence, client.name, client.host)
         rights = entry.rights(is_current=self._list.is_current)
         revision = self._list.revisions.get(client.name, 0)

@@ -38,7 +38,7 @@ _PUBLIC = {"Auth/Authenticate", "Cluster/MemberList"}
 """Methods that need no login and ignore tokens, like /health and /version. Patroni 3.0 lists the
 members before it logs in, and again with an expired token."""
 _TOKEN_HEADERS = (b"token", b"grpc-metadata-token", b"authorization")
-_CHANGED = Status(Grpc.UNAVAILABLE, "raftd: the password or the rights of this client have changed")
+_CHANGED = Status(Grpc.UNAVAILABLE, "raftd: this client's password or permissions have changed")
 """UNAVAILABLE makes clients log in again and resume their watches."""
 
 

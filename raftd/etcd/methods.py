@@ -104,7 +104,7 @@ METHODS = (
     _missing("Maintenance/HashKV", "maintenance/hashkv", _COMPARED),
     _missing("Maintenance/Downgrade", "maintenance/downgrade", "see upgrade.md in raftd's manual"),
 )
-_USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and rights")
+_USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and permissions")
 _NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))
 _NOT_POST = _failing("Other", "", Status(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
 _UNKNOWN = msgspec.structs.replace(
