@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _PAGE = 1000
 _EXAMPLES = """
-raftctl state --at 1041 app/               the keys under app/ at that point
+raftctl state --at 1041 app/               only the keys under app/
 raftctl state --at 1041 --save /tmp/then   a point-in-time backup
 """
 

@@ -68,7 +68,7 @@ def units(ctx: click.Context) -> None:
         hints += [hint for name in sorted(found.units) for hint in _hints(name, found)]
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)
     else:
-        printer.lines(["no elected services: raftd-elect@UNIT is not running on any host"])
+        printer.lines(["no elected services: no raftd-elect@UNIT agent has requested a lock"])
 
 
 units.add_command(show)

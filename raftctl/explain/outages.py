@@ -60,7 +60,7 @@ class Outage(NamedTuple):
         length = f"at least {least}"
         if self.earliest_ms is not None:
             length = f"{least} to {duration(self._until(now_ms) - self.earliest_ms)}"
-        return f"{when}, for {length}: {self.previous} could not record when the service stopped"
+        return f"{when}, for {length}: it began earlier, but {self.previous} could not record when"
 
     def _until(self, now_ms: int) -> int:
         return max(self.start_ms, now_ms) if self.end_ms is None else self.end_ms

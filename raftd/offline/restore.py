@@ -121,7 +121,7 @@ def restore(
     offline.rows([("Cluster id", cluster_id.hex()), ("Members", ", ".join(members.members))])
     others = [name for name in members.members if name != config.name]
     if not others:
-        click.echo("\nStart the node.")
+        click.echo(f"\n{_how_to_start(config.name)}")
     elif chosen is not None:
         click.echo(
             "\nCheck that the cluster ID is the same on all hosts. Restore all hosts, then start"
@@ -160,10 +160,15 @@ def _restore_with_tokens(
     source.report(target)
     offline.rows([("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))])
     click.echo(
-        "\nStart the node. Do not restore the backup on the other hosts. Move their old"
-        "\ndata directories away instead."
+        f"\n{_how_to_start(node.name)}"
+        "\nDo not restore the backup on the other hosts. If you have not done so yet,"
+        "\nmove their old data directories away."
     )
     say_tokens(invited)
+
+
+def _how_to_start(name: str) -> str:
+    return f"Start the node, for example with `systemctl enable --now raftd@{name}`."
 
 
 def _demand_no_data(target: Path) -> None:
@@ -199,7 +204,7 @@ def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Co
     is_alone = config.members.keys() == about.members.keys() == {config.name}
     if new_file.is_trial(config.source) and (given or not is_alone):
         say.fail(
-            f"{config.source} configures only a trial node; run `raftd init` first to write this"
+            f"{config.source} is only an example; run `raftd init` first to write this"
             " host's configuration, or add --tokens",
             ExitStatus.USAGE,
         )

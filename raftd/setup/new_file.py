@@ -102,13 +102,13 @@ def remove_trial(chosen: Path | None = None) -> None:
         return
     if data := _data(file):
         say.warning(
-            f"this host still has the trial node node1; to remove it: systemctl disable --now "
+            f"this host still has the example node node1; to remove it: systemctl disable --now "
             f"raftd@node1; rm -r {file} {data}"
         )
         return
     with suppress(OSError):
         file.unlink()
-        click.echo(f"{file}  removed: it was only for the trial node")
+        click.echo(f"{file}  removed: it was only the package's example configuration")
 
 
 def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:

@@ -118,7 +118,7 @@ def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.units = {}
     assert (
         raftctl("units").text
-        == "no elected services: raftd-elect@UNIT is not running on any host\n"
+        == "no elected services: no raftd-elect@UNIT agent has requested a lock\n"
     )
 
 

@@ -82,7 +82,10 @@ class _ServiceFindings:
     def down(self, condition: Condition) -> Finding:
         if condition is Condition.ABANDONED:
             forget = f"If the service is retired, run `raftctl units forget {self._name}`"
-            cause = f"the service is down: no host runs its agent. {forget}"
+            cause = (
+                "the service is down: no agent has requested its lock. After a restore or"
+                f" recovery, the agents wait for about 70 seconds. {forget}"
+            )
             return finding("service-down", self._unit, cause, *self._missing_agent(set()))
         holder, *others = self._service.candidates
         if condition is Condition.HOST_GONE:
