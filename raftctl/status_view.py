@@ -85,7 +85,7 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     else:
         writable = Cell(f"NO: {status.get('reason') or 'the node reports no reason'}", "bad")
     if status.get("joint"):
-        quorum += "; a membership change is in progress"
+        quorum += "; the membership is changing"
     answers = [
         ("Can write", writable),
         ("Leader", Cell(leader(status, now_ms), "" if status.get("leader") else "bad")),

@@ -25,5 +25,5 @@ def test_the_reserve_shrinks_with_the_ttl(client, daemon, monkeypatch):
 
 @pytest.mark.parametrize(("ttl", "reserve"), [(0, None), (61, 1), (math.nan, 1), (2, 2), (2, -1)])
 def test_impossible_times(client, ttl, reserve):
-    with pytest.raises(ValueError, match="seconds, not"):
+    with pytest.raises(ValueError, match=r"seconds\)?, not"):
         client.session(ttl=ttl, reserve=reserve)

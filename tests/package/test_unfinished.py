@@ -52,7 +52,7 @@ def test_a_run_is_lost_with_its_host_and_repeated_on_another(three_hosts):
     second.until("raftctl kv get raftd/boots/node1")
     assert "running" in second.out("raftctl", "jobs")
     first.power_off()
-    second.until("raftctl jobs | grep 'lost: node1 does not answer'")
+    second.until("raftctl jobs | grep 'lost: node1 does not respond'")
     first.power_on()
     second.until("raftctl jobs | grep 'lost: node1 has rebooted'")
     start_job(second)

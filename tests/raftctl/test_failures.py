@@ -223,7 +223,7 @@ def test_a_user_without_permission_gets_7(daemon: FakeDaemon, raftctl: Raftctl) 
         f"raftctl: not permitted to connect to {daemon.path}: run as root or join the socket's "
         "group, usually raftd (run `adduser USER raftd`, then log in again)\n"
     )
-    assert results[1].err.startswith("raftctl: not permitted to ")
+    assert results[1].err.startswith("raftctl: not permitted: cannot access ")
 
 
 def test_an_empty_socket_option_is_a_usage_error(raftctl: Raftctl) -> None:

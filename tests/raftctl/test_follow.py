@@ -178,7 +178,7 @@ def test_checks_of_the_state_are_followed_on_request_only(
     for words, shown in (((), [1, 2, 4]), (("--all",), [1, 2, 3, 3, 4])):
         result = raftctl("log", "tail", "-f", "-o", "json", *words)
         assert [json.loads(line)["index"] for line in result.text.splitlines()] == shown
-        assert "log tail -f --from 4 goes on" in result.err
+        assert "resume with `raftctl log tail -f --from 4`" in result.err
 
 
 def test_when_the_daemon_goes_away_it_says_how_to_go_on(

@@ -133,7 +133,7 @@ class Cluster(RebootHost):
 @pytest.fixture(autouse=True)
 def cluster(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     cluster = Cluster(daemon)
-    monkeypatch.setattr(reboot, "Host", lambda: cluster)
+    monkeypatch.setattr(reboot, "RebootHost", lambda: cluster)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     return cluster
 

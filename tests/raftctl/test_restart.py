@@ -40,7 +40,7 @@ class Restarting(Cluster):
 @pytest.fixture(autouse=True)
 def cluster(daemon, monkeypatch, tmp_path):
     cluster = Restarting(daemon)
-    monkeypatch.setattr(restart, "Host", lambda: cluster)
+    monkeypatch.setattr(restart, "RebootHost", lambda: cluster)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     return cluster

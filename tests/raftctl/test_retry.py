@@ -41,7 +41,7 @@ def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl,
         ({}, ("earlier", 3), None),
         ({}, ("later", 9), "node3 has rebooted"),
         ({"reachable": False, "last_contact_ms": 14_000}, ("same", 3), None),
-        ({"reachable": False, "last_contact_ms": 15_000}, ("same", 3), "node3 does not answer"),
+        ({"reachable": False, "last_contact_ms": 15_000}, ("same", 3), "node3 does not respond"),
         ({"name": "node4"}, ("same", 3), "node3 is no longer a member"),
     ],
 )

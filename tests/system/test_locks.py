@@ -120,7 +120,7 @@ def test_several_can_have_a_lock_at_a_time(hosts: list[Node]) -> None:
     assert "allow 2 holders of this lock, but this client allows 1: all must specify" in errors
     first.kill()
     first.communicate()
-    wait_until(lambda: "nobody" in result(raftctl(three, "locks"))[1], "the first one has left")
+    wait_until(lambda: "no locks" in result(raftctl(three, "locks"))[1], "the first one has left")
     assert result(raftctl(three, "lock", "max", "--", "true"))[0] == 0
 
 

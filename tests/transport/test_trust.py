@@ -169,7 +169,7 @@ def test_only_plain_self_signed_certificates_may_be_listed():
     for certificate, why in (
         (b"", "not an X.509"),
         (good + authority.certificate, "not an X.509"),
-        (good * 20, "more than 2048 bytes"),
+        (good * 20, "larger than 2048 bytes"),
         (authority.certificate, "a CA certificate"),
         (key_of("c", signer=authority).certificate, "not self-signed"),
     ):
