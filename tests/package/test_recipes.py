@@ -64,7 +64,7 @@ def test_two_servers_and_a_host_that_only_votes(hosts):
         assert {holder, moves_from(holder, voter)} == {"node1", "node2"}
         voter.until("bash -c ': </dev/tcp/192.0.2.10/22'")
         hosts.power_on(holder)
-        voter.until("raftctl units | grep -E 'node[12]$'")
+        voter.until("raftctl units | grep -E ' runs .* node[12]$'")
     assert "node3 became leader in term" not in voter.whole_journal()
     hosts.power_off("node3")
     hosts["node1"].until("raftctl kv put a b && bash -c ': </dev/tcp/192.0.2.10/22'")

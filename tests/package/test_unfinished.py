@@ -29,10 +29,10 @@ def test_a_reboot_waits_for_jobs_and_inhibitors_and_keeps_dpkg_out(three_hosts):
     host.sh("systemctl restart systemd-logind")
     start_job(host)
     host.until("raftctl jobs backup | grep running")
-    waits_for("the job backup.service runs", "backup")
+    waits_for("the job backup.service is running", "backup")
     host.sh("systemd-run -u report raftctl once report --every 1d -- sleep 1000")
     host.until("raftctl jobs report | grep running")
-    waits_for("the job report runs", "report")
+    waits_for("the job report is running", "report")
     for mode in ("block", "delay"):
         host.sh(f"systemd-run -u {mode} systemd-inhibit --what=shutdown --mode={mode} sleep 1000")
         host.until(f"systemd-inhibit --list | grep {mode}")

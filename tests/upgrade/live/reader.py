@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from raftd.node.admin.reports import ChangeReport, NodeReport
-from raftd.node.events.event import RecordedEvent
+from raftd.node.events.event import Event
 from raftd.raft.log import EntryType
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands
@@ -27,7 +27,7 @@ def read_nested(message):
             for each in message.commands:
                 commands.decode_command(decode_command(each).body)
         case "ReportResponse" if message.events:
-            msgspec.msgpack.decode(message.events, type=tuple[RecordedEvent, ...])
+            msgspec.msgpack.decode(message.events, type=tuple[Event, ...])
         case "ReportResponse":
             msgspec.msgpack.decode(message.report, type=NodeReport)
         case "MembersResponse":

@@ -75,7 +75,6 @@ def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
         assert agents.changes == ["start node1"]
         alarms = ("damaged", "corrupt", "differ", "diverged")
         assert not any(word in node.log for node in cluster for word in alarms)
-        assert not any("corrupt" in node.log for node in cluster)
 
 
 def add_and_remove_an_old_host(earlier, cluster):

@@ -77,7 +77,6 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
         wait_until_equal(cluster)
         alarms = ("damaged", "corrupt", "differ", "diverged")
         assert not any(word in node.log for node in cluster for word in alarms)
-        assert not any("corrupt" in node.log for node in cluster)
 
 
 @pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
