@@ -41,7 +41,7 @@ SELECTIONS = {
     "goals": goals.ROWS,
     "tls": (*(each.name for each in SCENARIOS if each.setting == " TLS"), "failover"),
 }
-"""Names for the rows of the two tables in docs/performance.md."""
+"""Names that select several rows."""
 
 
 class Plan(msgspec.Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""`summary(runs)`: the medians of several whole runs, as Markdown for docs/performance.md."""
+"""`summary(runs)`: the medians of several whole runs, as Markdown tables."""
 
 from __future__ import annotations
 
