@@ -2,8 +2,9 @@
 
 systemd stops units in the reverse order of their start. Sockets, paths and mounts start before all
 ordinary services, and so before the agent. When the host shuts down, their stop jobs wait for the
-agent's, while the agent waits for them. So the agent stops these units out of turn. It keeps the
-order among them, and waits for every unit that stops without its help.
+agent's, while the agent waits for them. To avoid this deadlock, the agent stops these units outside
+systemd's order. It keeps the order among them, and waits for every unit that stops without its
+help.
 """
 
 from __future__ import annotations

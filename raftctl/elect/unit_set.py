@@ -250,8 +250,8 @@ def inside(outer: SetUnit, members: Iterable[SetUnit]) -> list[SetUnit]:
 
 
 def comparable(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
-    """Return the units that start with the set, under names that are equal on all hosts with the
-    same configuration."""
+    """Return the units that start with the set, named identically on all hosts that have the same
+    configuration."""
     names = [each.name for each in members if each.starts and each.role != "mount"]
     return sorted({_short_name(name) for name in names} | needed_mounts(graph, names))
 

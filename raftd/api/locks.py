@@ -6,7 +6,8 @@
 
 A session queues by putting a key with its lease. raftd.state_machine.kv.locks has the rules. From
 then on this node reads only its own state: a key that is the oldest there remains the oldest until
-its lease ends. The holder therefore only needs to know how long it can rely on the lease.
+its lease expires or is revoked. The holder therefore only needs to know how long it can rely on the
+lease.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class ProtocolViolation(NoAnswer):
 
 
 class SessionLost(LeaseLost):
-    """The session has ended or is about to expire. The program must stop relying on it."""
+    """The session is lost or is about to expire. The program must stop relying on it."""
 
 
 class CallError(CallFailed):

@@ -240,7 +240,7 @@ class AsyncSession:
         self._is_behind = self._held.until <= boot_time()
 
     def _refused(self, error: CallError) -> None:
-        """Handle an error reply: the daemon has ended the session, or cannot resume it yet."""
+        """Handle an error reply: the daemon has closed the session, or cannot resume it yet."""
         self._is_cut = True
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):

@@ -1,4 +1,4 @@
-"""`AsyncLock`: a session that queues for a lock and then holds it until the session ends.
+"""`AsyncLock`: a session that queues for a lock and holds it until the session is closed or lost.
 
 The lock comes with a fencing token, which increases with each new holder. If the daemon restarts,
 the session keeps its place in the queue, and therefore its token. A different token means that

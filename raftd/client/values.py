@@ -31,7 +31,8 @@ class Item:
 
     `created` and `modified` are the revisions at which the key was created and last modified.
     `version` is 1 when the key is created, and increases with each write. `lease` is the ID of the
-    lease that the key is attached to, if any; the key is deleted when that lease ends.
+    lease that the key is attached to, if any; the key is deleted when that lease expires or is
+    revoked.
     """
 
     key: str

@@ -188,7 +188,7 @@ def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
     """Remove the key of a client that has given up waiting, unless the key has won meanwhile.
 
     A winning key stays, because another node may already have told the client that it won. The
-    result is not awaited: at worst, the key is deleted when its lease ends."""
+    result is not awaited: at worst, the key is deleted when its lease expires or is revoked."""
     with suppress(CallFailed):
         (own,) = items_of(queued.decode(queued.future.result()))
         has_won = Condition(*queue_of(name), "created", ">", own.created - 1)

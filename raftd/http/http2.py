@@ -4,8 +4,8 @@ The library validates frames, implements HPACK and flow control, and stops flood
 Its callbacks only record what happened: handlers run after the library has returned.
 
 Each stream may send 64 KiB. Only a few streams at a time get a larger window, so many large
-requests on one connection wait in the client's memory. So do the messages of a stream whose handler
-is behind.
+requests on one connection wait in the client's memory. If a stream's handler falls behind, the
+messages of that stream also wait in the client's memory.
 """
 
 from __future__ import annotations

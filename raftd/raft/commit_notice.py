@@ -1,9 +1,10 @@
 """`tell_followers`: notifies followers of a commit when no further entry does.
 
 A follower's watchers and locks see a change only when it knows that the entry is committed. The
-next AppendEntries tells it, but in a quiet cluster that is the next heartbeat. So the leader sends
-one immediately. While writes follow each other closely, it first waits a moment for the next one,
-unless the follower's clients are waiting. Such a follower gets a promise instead, if possible.
+next AppendEntries tells it, but in a quiet cluster that is the next heartbeat. To avoid this delay,
+the leader sends an AppendEntries immediately. While writes follow each other closely, it first
+waits a moment for the next write, unless the follower's clients are waiting. Such a follower gets a
+promise instead, if possible.
 """
 
 from __future__ import annotations

@@ -110,7 +110,7 @@ def must_step_down(state: State) -> bool:
 
 
 def _adopt(state: State, now: float, members: Configuration) -> int:
-    """Append a configuration, which takes effect at once: "once a given server adds the new
+    """Append a configuration, which takes effect immediately: "once a given server adds the new
     configuration entry to its log, it uses that configuration for all future decisions"."""
     index = append_entries.append(state, EntryType.CONFIGURATION, (encode(members),), members)
     text = f"appended membership entry {index}: {describe(members)}"

@@ -1,9 +1,10 @@
 """`may_send_entries` and `may_send`: decide which followers a leader sends to immediately.
 
-A commit or a read needs only a majority. So a busy leader prefers the followers that formed the
-last majority, and sends to the others once in each `batch_pause`. If one of those then responds
-first, it becomes preferred. So a follower that freezes costs one pause, and an idle leader sends to
-all followers immediately. This only delays messages, as any network may: no safety depends on it.
+Because a commit or a read needs only a majority, a busy leader prefers the followers that formed
+the last majority, and sends to the others once in each `batch_pause`. If one of those then responds
+first, it becomes preferred. As a result, a frozen follower causes a delay of only one pause, and an
+idle leader sends to all followers immediately. This only delays messages, as any network may: no
+safety depends on it.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ The leader promises: "I have saved my log up to this index, and with you that is
 the follower has saved of that is then on a majority's disks. If it is of the leader's term, it is
 committed (paper 5.4.2), one round trip before the leader could say so.
 
-The follower may then answer clients before the leader knows of the commit. So a read must find out
-what has become of each open promise: see `is_accounted_for`. The paper has none of this.
+The follower may then answer clients before the leader knows of the commit. A read must therefore
+determine the outcome of each open promise: see `is_accounted_for`. The paper has none of this.
 tests/model/promises.pml checks these rules.
 """
 

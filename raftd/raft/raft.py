@@ -1,8 +1,8 @@
 """`Raft`: the interface of the algorithm.
 
 Each method takes the time as `now`, in monotonic seconds, and never blocks. `take_update()`
-returns the work that follows from all calls since the last update. So many writes can share one
-save and one AppendEntries for each follower (group commit).
+returns the work that follows from all calls since the last update. This allows many writes to share
+one save and one AppendEntries for each follower (group commit).
 """
 
 from __future__ import annotations

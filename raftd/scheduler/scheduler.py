@@ -191,7 +191,7 @@ class Scheduler:
         """Run `function` in a thread, and return a future of its result.
 
         The function always runs to completion, and a task that awaits it waits for that even if it
-        is cancelled. So a write to the disk is never abandoned.
+        is cancelled. This guarantees that a disk write is never abandoned.
         """
         future: Future[T] = Work()
         jobs = self._idle.pop() if self._idle else self._new_thread()

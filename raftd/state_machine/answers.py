@@ -1,9 +1,9 @@
 """The table with the results of commands whose clients may still wait: `keep` and `find`.
 
 A node responds to its clients when it applies their commands. After a partition, it may get a
-snapshot instead of these entries. So every node keeps the results in its state, and snapshots
-include them. If a client still waits and the snapshot has no result for it, its command is not in
-the snapshot.
+snapshot instead of these entries. To cover this case, every node keeps the results in its state,
+and snapshots include them. If a client still waits and the snapshot has no result for it, its
+command is not in the snapshot.
 
 The ids of a node's commands increase along the log, until the node restarts. Each command names
 the oldest one that was still pending when it was created. Only results from that one on are kept,

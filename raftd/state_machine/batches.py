@@ -2,8 +2,9 @@
 
 The log makes a write durable, so SQLite's COMMIT can wait until `flush`. Only the writing
 connection sees the batches before that. After an error or an interrupt, SQLite rolls them all back,
-although their clients already have responses. So their entries stay here, and are applied again
-before the connection is used next. If they fit into SQLite's cache, this needs no disk space.
+although their clients already have responses. The entries of these batches are therefore kept here,
+and are applied again before the connection is used next. If they fit into SQLite's cache, this
+needs no disk space.
 """
 
 from __future__ import annotations

@@ -247,7 +247,7 @@ class Transaction:
             if error is None:
                 self._cursor.execute("COMMIT")
         finally:
-            # After some errors, a full disk among them, SQLite has rolled back by itself.
+            # After some errors, such as a full disk, SQLite has already rolled back automatically.
             if self._connection.in_transaction:
                 self._cursor.execute("ROLLBACK")
 

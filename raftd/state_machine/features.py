@@ -12,7 +12,7 @@ the leader proposes a FEATURES entry with the highest common level. The level ap
 entry on. An older raftd refuses the entry, and the data directory (raftd.storage.directory).
 
 All nodes must get the same state and the same results from an entry, even during a rolling upgrade.
-So anything that an older raftd would do differently waits for a new level:
+Any behavior that differs from that of an older raftd therefore requires a new level:
 
 * A new command names its level (`feature_level` in kv/commands.py). A node refuses it until it has
   applied the FEATURES entry with that level: see `refusal`. This holds for commands that it would

@@ -7,8 +7,8 @@ The number of a format is SQLite's user_version.
     3      feature level 2: the same after `Tables.upgrades[2]`. Each later level adds one.
 
 Every state begins in format 1, and changes its format in the transaction that applies a FEATURES
-entry. So all nodes have the same tables after the same entry, and the previous release can read
-them until the level rises.
+entry. As a result, all nodes have the same tables after the same entry, and the previous release
+can read them until the level rises.
 """
 
 from __future__ import annotations

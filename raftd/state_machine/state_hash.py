@@ -35,7 +35,7 @@ _PAYLOAD = struct.Struct("<BQQ")
 
 
 class Diverged(Exception):
-    """This node's state differs from that of a majority at the entry `index`."""
+    """This node's state has diverged from that of a majority at the entry `index`."""
 
     def __init__(self, index: int, ours: int, theirs: int) -> None:
         super().__init__(

@@ -21,8 +21,8 @@ compare both. A node that has diverged stops serving. Therefore:
   no text that a library may change. The time of a command is `Committed.time_ms`.
 * During an upgrade, some nodes run an older version. Anything that they would do differently has to
   wait for a new feature level: see features.py.
-* A transaction that fails, on a full disk for example, is rolled back and applied again. So all
-  state is in the tables. An object may cache hints that make it faster, but no facts.
+* A transaction that fails, on a full disk for example, is rolled back and applied again. All state
+  must therefore be in the tables. An object may cache hints that make it faster, but no facts.
 * Results are small (1 KiB, or a little more): the results of a whole batch are in memory, and have
   to fit into one message between nodes.
 * Each table has a primary key. SQLite checks its types (STRICT).

@@ -6,7 +6,8 @@ instead of `Raft`. Otherwise nothing of this package runs.
 
 The trace differs from what raftd does where the specification is different:
 
-* It begins with an entry 1 of term 1 that contains the first members. So indexes are one larger.
+* It begins with an entry 1 of term 1 that contains the first members. Indexes in the trace are
+  therefore one higher than in raftd's log.
 * It has no pre-vote. A pre-candidate is a follower. A term that was learned from the response to a
   pre-vote appears with the next message, or as elections whose messages nobody received.
 * Messages that a server ignores are left out, as if they were lost: a request for a vote while
@@ -15,8 +16,8 @@ The trace differs from what raftd does where the specification is different:
   killed after a save, but before it could write that line, it does so at its next start.
 * After a restart, the commit index is that of the last "Ready".
 
-In the specification only a leader commits first. So a leader that writes a trace gives no promises
-(raftd.raft.promises), which have a model of their own in tests/model.
+In the specification only a leader commits first. For this reason, a leader that writes a trace
+gives no promises (raftd.raft.promises), which have a model of their own in tests/model.
 
 Some of what raftd does is missing in the specification. It rejects a trace from there on:
 

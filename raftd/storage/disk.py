@@ -304,7 +304,8 @@ class Disk:
             return self._snapshots.adopt(path, self._snapshots.sync(path, metadata))
 
     def install_snapshot(self, path: Path, metadata: SnapshotMetadata) -> None:
-        """Make a snapshot from the leader the newest one (Figure 13). See also `adopt_snapshot`.
+        """Install a snapshot from the leader as the newest snapshot (Figure 13). See also
+        `adopt_snapshot`.
 
         If the log has the snapshot's last entry, with its term, later entries stay. Otherwise the
         log becomes empty and continues at last_included_index + 1. After a crash, the next start

@@ -6,8 +6,8 @@
 A document is valid if and only if the first line has exactly this form, the CRC is right, and the
 body is the object that this version describes. The first line has the same form in all later
 versions, so that a newer document does not look corrupt. A document is written to `NAME.tmp`,
-fsynced and renamed, and then the directory is fsynced. So a crash leaves the whole old or new
-document, and possibly `NAME.tmp`, which is ignored.
+fsynced and renamed, and then the directory is fsynced. A crash therefore leaves either the complete
+old document or the complete new one, and possibly `NAME.tmp`, which is ignored.
 """
 
 from __future__ import annotations

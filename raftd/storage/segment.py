@@ -35,8 +35,9 @@ MAX_SEGMENT).
 
 A new file has a temporary name. It is filled with zeros to its full size, so that later writes take
 no space and change no metadata. Then it is fsynced and renamed, and the directory is fsynced. Then
-the previous segment is sealed, and only then is the first frame written. So a frame in a segment
-proves that the previous one was sealed, and a seal proves that there is a next segment.
+the previous segment is sealed, and only then is the first frame written. Because of this order, a
+frame in a segment proves that the previous one was sealed, and a seal proves that there is a next
+segment.
 
 A record whose index is already in the log replaces that entry and all later ones. A segment with
 the restart flag replaces all earlier segments: a snapshot from the leader has taken the place of

@@ -253,8 +253,8 @@ class Wal:
         """Write zeros over an incomplete frame. On some file systems this takes space, too: then it
         raises DiskFull, and the next append tries again.
 
-        The frame header is erased last, and its last byte before the rest of it. So a crash leaves
-        something that recovery accepts as a torn write.
+        The frame header is erased last, and its last byte before the rest of it. This order ensures
+        that a crash leaves data that recovery accepts as a torn write.
         """
         start, end = self._active.used, self._active.used + self._unfinished
         mark, body = start + FRAME_HEADER - 1, start + FRAME_HEADER

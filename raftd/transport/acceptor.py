@@ -1,7 +1,7 @@
 """`Acceptor`: accepts TLS connections, and links those of members to the server's nng socket.
 
-Anybody can open a connection and send nothing. So handshakes have a short timeout, and only a few
-may be unfinished. At that limit, the host with the most of them loses its oldest one.
+Because any client can open a connection and send nothing, handshakes have a short timeout, and only
+a few may be unfinished. At that limit, the host with the most of them loses its oldest one.
 """
 
 from __future__ import annotations

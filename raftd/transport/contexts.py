@@ -4,7 +4,7 @@ Results are reported through callbacks. pynng 0.9 has contexts too, but with thr
 * If a message cannot be sent, nng_ctx_send(3) gives it back. pynng forgets it, which leaks memory.
 * pynng looks up the connection of a received message in a table that grows without limit.
 * For each message it creates a new asynchronous operation and wakes trio in an expensive way, even
-  if the message is sent at once. That was half of the processor time of a round trip.
+  if the message is sent immediately. That was half of the processor time of a round trip.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """`Link`: copies bytes between a member's TLS connection and an nng socket (nng_socket(7)).
 
-nng gets one end of a socket pair, through a listener that has only this connection. So the ID of
-the listener identifies the sender of a message.
+nng gets one end of a socket pair, through a listener that has only this connection. The ID of the
+listener therefore identifies the sender of a message.
 
 Inside TLS, the bytes are those of nng's own TCP transport. They begin with a greeting from each
 end, which raftd exchanges as part of the handshake: in TLS 1.3, only that shows the caller that it

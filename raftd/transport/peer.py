@@ -4,10 +4,10 @@ Its dialer connects, and reconnects after a connection is lost. This module hand
 problems:
 * Without a connection, nng would queue a request and might send it much later. Here the request
   fails immediately.
-* If packets are dropped, TCP takes many minutes to notice, even while it connects. So the peer
-  reconnects when calls time out and nothing has been received for a while. When connecting takes
-  long, it starts another attempt, each time with a longer timeout. A slow link is not a dead one:
-  large requests get more time.
+* If packets are dropped, TCP takes many minutes to notice, even while it connects. To recover
+  sooner, the peer reconnects when calls time out and nothing has been received for a while. When
+  connecting takes long, it starts another attempt, each time with a longer timeout. A slow link is
+  not a dead one: large requests get more time.
 * After a lost connection, nng would send a request again. With resend_time -1 it never does.
 """
 

@@ -4,8 +4,8 @@ Requests and responses are only bytes here. A request is sent at most once; if i
 caller decides what to do. peer.py contains the client side, server.py the server side. nng opens
 unencrypted connections itself; encrypted ones use Python's `ssl` (link.py).
 
-On a slow link, a heartbeat would have to wait for large messages that were sent before it. So while
-a lot of data is in flight to a peer, other requests use a second connection.
+On a slow link, a heartbeat would have to wait for large messages that were sent before it. To avoid
+this delay, other requests use a second connection while a lot of data is in flight to a peer.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Nodes send these messages to each other, and every release displays them unchanged. `is_unresolved`,
 `loses_large` and `origin_in` recognize them by their wording, even if they come from another
-release. So the wording must not change.
+release. The wording must therefore not change.
 """
 
 from __future__ import annotations

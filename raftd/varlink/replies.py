@@ -153,7 +153,8 @@ class Replies:
 
     def send_part_now(self, slot: ReplySlot, part: bytes) -> bool:
         """Send like `send_part`, but without waiting. Return False if another reply must go first,
-        or if the part is large: sending it to all clients at once would take too much memory."""
+        or if the part is large: sending it to all clients concurrently would take too much
+        memory."""
         if self._sending or not self.slots or self.slots[0] is not slot or len(part) > LITTLE:
             return False
         if self._take(len(part)):

@@ -42,9 +42,10 @@ class Snapshots:
     """Takes a snapshot on request, or when the log has grown by `snapshot_log_bytes` since the
     last.
 
-    The newest `log_tail_bytes` of the log stay on disk, although the snapshot covers them. So a
-    follower that is only a little behind needs no snapshot. While the disk has no space for a whole
-    segment of the log, snapshots are taken as soon as they free something, and nothing is kept.
+    The newest `log_tail_bytes` of the log stay on disk, although the snapshot covers them, so that
+    a follower that lags only slightly can catch up without a snapshot. While the disk has no space
+    for a whole segment of the log, snapshots are taken as soon as they free something, and nothing
+    is kept.
     """
 
     def __init__(self, core: Core, applier: Applier) -> None:

@@ -8,7 +8,8 @@
     keys.py      runs these components
 
 A node learns certificates from the log, but accepts the log only from a certificate that it knows.
-So a majority could be running without trusting each other. Three rules prevent that:
+This circular dependency could leave a majority of nodes running but unable to trust each other.
+Three rules prevent that:
 
 1. A learner is promoted only when all voters of the new configuration have saved its certificate
    (raftd.raft.membership).

@@ -12,12 +12,14 @@ was removed, it tells the member, unless it follows that member as its leader.
 
 Requests for clients are answered only for members. The algorithm's requests may also come from a
 newcomer, which was admitted after the last entry that this node has: it may need this node's vote.
-But anybody can claim to be one. So a newcomer is accepted only if this node does not lead and hears
-from no leader. It replaces a known member only if the log says so, too.
+Because any caller can claim to be a newcomer, this node accepts a newcomer only if it is not the
+leader and has no contact with a leader. A newcomer replaces a known member only if the log confirms
+the replacement.
 
 If this node is the only voter, nobody can be admitted without it, so it accepts no newcomer. There
-is one exception: a newcomer that knows this node's id, which is told only to members. Then this is
-an old copy of the data directory, from before the others were admitted, and must not go on alone.
+is one exception: a newcomer that knows this node's id, which is told only to members. In that case,
+this node runs on an old copy of its data directory, from before the others were admitted, and must
+not continue alone.
 """
 
 from __future__ import annotations

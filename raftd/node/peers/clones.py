@@ -1,8 +1,8 @@
 """`Clones` stops a node that was started at another address from a copy of a member's disk.
 
 To the members, a clone looks like a restart: they would admit it, and refuse the original from then
-on. They must not choose between the two, because two quorums could commit if they disagreed. So the
-clone detects this itself, from feature level 3 on:
+on. They must not choose between the two, because two quorums could commit if they disagreed. From
+feature level 3 on, the clone therefore detects the duplication itself:
 
 1. Before a starting node sends a member any other request, it sends a `CloneRequest`.
 2. The member forwards the request to the address that it has for that node.

@@ -1,11 +1,12 @@
 """Keeps nodes of the first release out of the cluster: `Versions`.
 
 Such a node would store and acknowledge today's commands, and then skip them. Its messages have
-version 1, like those of the second release, with which this one must work together. So a node that
-has reason to expect the first release uses version 2, which differs only in its number, and accepts
-nothing else. Both earlier releases refuse that, and say why. Later ones respond with version 2.
+version 1, like those of the second release, with which this one must work together. For this
+reason, a node that expects the first release uses version 2, which differs only in its number, and
+accepts nothing else. Both earlier releases refuse that, and say why. Later ones respond with
+version 2.
 
-A node has this reason if its own data came from the first release, until the feature level shows
+A node expects it if its own data came from the first release, until the feature level shows
 that all members were upgraded; and for a member whose status report lacks today's fields.
 """
 

@@ -32,8 +32,8 @@ them has a short TTL."""
 AGE_INTERVAL = 60.0
 """Seconds after which the ages of long leases are recorded in the log again."""
 AGE_PART = 4
-"""Early in a term, ages are recorded sooner: after 1/AGE_PART of the term so far. So most of a
-short term counts, too."""
+"""Early in a term, ages are recorded sooner: after 1/AGE_PART of the term so far. This ensures that
+most of a short term also counts toward the age of a lease."""
 
 
 def is_long(lease: Lease) -> bool:

@@ -1,19 +1,19 @@
 """Renews leases, and expires those that nobody has kept alive. Only the leader tracks their time.
 
 The leader starts counting when it has applied the first entry of its term, and gives every lease
-its full TTL again. It discards all times when it loses leadership. So a lease can last longer than
-promised, but never shorter:
+its full TTL again. It discards all times when it loses leadership. As a result, a lease can expire
+later than promised, but never earlier:
 
 * A holder relies on its lease for one TTL after it *sent* the newest keep-alive that was answered.
   The leader counts from when it *received* that, and waits for 1 % and 1 s more. With a TTL under
   7 s, that second shrinks in proportion.
 * The leader responds when a majority has confirmed, after the keep-alive was sent, that it is still
-  the leader. So every later leader begins to count after that.
+  the leader. Every later leader therefore starts counting after the keep-alive was sent.
 * The entry that expires a lease takes effect only in the term of the leader that proposed it.
 
-If every new leader granted the full TTL again, a lease of several days might never expire. So the
-state stores the age of long leases. The leader records it once a minute, more often early in its
-term, and whenever such a lease is kept alive.
+If every new leader granted the full TTL again, a lease of several days might never expire. To
+prevent this, the replicated state stores the age of long leases. The leader records it once a
+minute, more often early in its term, and whenever such a lease is kept alive.
 
 Direct leases have other rules (raftd.node.sessions). If a client sends an explicit keep-alive for
 one, the leader checks it like any other, and then has the voters renew the lease.

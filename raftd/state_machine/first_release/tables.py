@@ -1,9 +1,9 @@
 """Stores the first release's keys in current tables: `copy` for a state, `replace` for a command.
 
 That release stored only the value and the revision of each key. One node may find a key in its
-snapshot and another in its log, and both must end with the same rows. So the rows depend on nothing
-but keys, values and revisions: a key has one event, with version 1 and an unknown writer, and the
-history counts as trimmed up to the newest event.
+snapshot and another in its log, and both must produce the same rows. For this reason, the rows
+depend only on keys, values and revisions: a key has one event, with version 1 and an unknown
+writer, and the history counts as trimmed up to the newest event.
 """
 
 from __future__ import annotations

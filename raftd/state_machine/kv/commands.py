@@ -3,9 +3,10 @@
 A revision is the log index of the entry that made a change: `raftctl log show REVISION` shows who
 made it. Commands go through the log, and every node executes them. queries.py has the reads.
 
-The result of a command is small, because it is sent, hashed and kept. So the result of a
-transaction has nothing of what the transaction has read. As the store keeps old versions, a query
-(`Past`) reads the same afterwards: raftd.state_machine.kv.outcome puts both together.
+The result of a command is small, because it is sent, hashed and kept. For this reason, the result
+of a transaction does not include the data that the transaction read. As the store keeps old
+versions, a query (`Past`) reads the same afterwards: raftd.state_machine.kv.outcome puts both
+together.
 """
 
 from __future__ import annotations

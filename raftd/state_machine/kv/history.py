@@ -38,7 +38,8 @@ MAX_FOLLOWED = 10_000
 MAX_FOLLOWED_BYTES = 32 << 10
 """Small, because a response stays in memory until its client reads it, and clients may be many."""
 MAX_KEYS_BYTES = MAX_CHANGES * MAX_KEY_BYTES
-"""The limit for the keys in one response. Only a `WideTransaction` can delete more at once."""
+"""The limit for the keys in one response. Only a `WideTransaction` can delete more in a single
+revision."""
 MAX_LATEST = 16
 EVENT_BYTES = 64
 """The approximate size of an event without its key and value."""

@@ -7,8 +7,8 @@ An interval is a `key` and an `end`:
     a zero byte    all from `key` on
     any other      from `key` up to, and without, `end`
 
-No interval has the keys under raftd/. So a client that copies or deletes everything leaves them
-alone.
+No interval includes the keys under raftd/, so a client that copies or deletes all keys does not
+affect them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Keeps a large answer in memory only once: `Packed` has its rows, in encoded pages.
 
-`encode` passes these beside the answer's bytes, and `decode` puts them back into it. So they are
-never copied, and the sender frees each page as it goes. A `Listing` is passed the same way.
+`encode` passes these beside the answer's bytes, and `decode` puts them back into it. As a result,
+the pages are never copied, and the sender frees each page as it goes. A `Listing` is passed the
+same way.
 """
 
 from __future__ import annotations

@@ -85,7 +85,8 @@ class Touched(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 class Latest(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """All changes after revision `after`, with previous values, if they are few and small. If not,
-    the answer ends at `after`. So the event loop can wait for it."""
+    the answer ends at `after`. This limit keeps the query fast enough for the event loop to wait
+    for it."""
 
     after: int
 

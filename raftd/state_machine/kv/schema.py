@@ -2,23 +2,25 @@
 
 * `events` has each change of a key, and only grows at its end, until it is trimmed. An event's `id`
   is its revision and its position among the changes of that revision, from 1 on (`event_id`).
-  `previous` is the event that it replaced; 0: the key did not exist. So the past of a key is a
-  chain. `value` NULL: the key was deleted; if `lease` is not 0 then, because that lease has ended.
+  `previous` is the event that it replaced; 0: the key did not exist. These links form a chain with
+  the history of the key. If `value` is NULL, the key was deleted. If such an event has a nonzero
+  `lease`, the key was deleted because that lease expired or was revoked.
 * `items` points from each key that exists to its newest event, which has the value. It repeats the
   key's lease, and the index `leased` finds the keys of a lease. It has no rows for other keys.
 * `deletions` has each event that deleted a key: the past of a key that is gone begins there, and so
   does its past from before it was deleted and recreated.
 * `trimmed` has one row, or none: the revision up to which the history was trimmed. The states after
   this revision, and after each later one, can still be read.
-* `leases` has each lease that exists. A key never has another one: when a lease ends, its keys are
-  deleted. It has at most `keys` of them: puts add to that number, deletions leave it as it is.
-  From feature level 4, `direct` is 1 if the voters renew the lease (raftd.node.sessions).
+* `leases` has each lease that exists. A key is never attached to a lease that is not in this table:
+  when a lease expires or is revoked, its keys are deleted. A lease has at most `keys` keys: puts
+  add to that number, deletions leave it as it is. From feature level 4, `direct` is 1 if the voters
+  renew the lease (raftd.node.sessions).
 
 writers.py explains the columns `uid` and `node`.
 
 To trim the history up to a revision means: of the events up to it, keep what is still the newest
 version of a key at that revision. The others are the `previous` of an event up to that revision,
-and the deletions. So it takes one look at the events since the last time.
+and the deletions. Trimming therefore needs only one pass over the events since the previous trim.
 """
 
 from __future__ import annotations
@@ -53,7 +55,8 @@ TABLES: Mapping[str, str] = {
 }
 
 # If the history begins with a key of the first release (uid -1), that release may have deleted keys
-# afterwards without leaving events. So the history is complete only from the next event on.
+# afterwards without leaving events. In that case, the history is complete only from the next event
+# on.
 _TRIM_FIRST_RELEASE = f"""
 UPDATE trimmed SET revision = ifnull(
   (SELECT (min(id) >> {_POSITION_BITS}) - 1 FROM events
