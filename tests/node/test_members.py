@@ -75,7 +75,7 @@ async def test_one_becomes_three_and_one_again(
         await leader.put("b", "2")
         gone = cluster["n1"].node.core.state
         await until(lambda: gone.is_removed and gone.role is Role.FOLLOWER)
-        with pytest.raises(Refused, match="use another node, because n1 was removed from the"):
+        with pytest.raises(Refused, match="n1 was removed from the cluster; use another node"):
             await cluster["n1"].put("c", "3")
         status = await cluster["n1"].node.status(timeout=1)
         assert (status.removed, status.role) == (True, "removed")
