@@ -44,7 +44,9 @@ def test_the_getting_started_tutorial(system, shared, tmp_path):
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
             host.sh("dpkg -i /shared/raftd.deb")
-        follow((DOCS / "getting-started.md").read_text(), hosts)
+        # The commands run with the name of this machine, not with that of their host.
+        hostname = "; hostname() { echo $NODE; }"
+        follow((DOCS / "getting-started.md").read_text(), hosts, hostname)
         fetch = "curl --silent --fail --max-time 1 http://192.0.2.10/"
         assert hosts["node3"].until(fetch) == "node1"
         hosts["node3"].until("raftctl units move nginx node2")
