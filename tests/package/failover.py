@@ -94,7 +94,7 @@ class Bench:
                 runs.append(scenarios.partition(lab, node, pause))
                 self._progress(f"{title} ({pause.__name__})", runs[-1])
             for contender in lab.contenders:
-                self._cell(title, contender, _overlaps([each[contender] for each in runs]))
+                self._cell(title, contender, describe_overlaps([each[contender] for each in runs]))
 
         with self._lab(self._raftd, SHORT_TTL, KEEPALIVED, disks=True) as lab:
             measure("frozen agent and partition")
@@ -178,7 +178,9 @@ class Bench:
                     self._progress(title, runs[-1])
                 for contender in lab.contenders:
                     reports = [each[contender] for each in runs]
-                    self._cell(title, contender, f"{_times(reports)}; {_overlaps(reports)}")
+                    self._cell(
+                        title, contender, f"{describe_times(reports)}; {describe_overlaps(reports)}"
+                    )
 
     def _with_service(self, name, fault):
         title = f"{name} for {self._options.seconds:g} s"
@@ -216,12 +218,12 @@ class Bench:
         say(f"FAILED: {text}")
 
 
-def _times(reports):
+def describe_times(reports):
     gaps = [each.gap_s for each in reports]
     return f"{statistics.median(gaps):.2f} s ({min(gaps):.2f} to {max(gaps):.2f})"
 
 
-def _overlaps(reports):
+def describe_overlaps(reports):
     return f"two holders in {sum(bool(each.doubles) for each in reports)} of {len(reports)}"
 
 

@@ -10,13 +10,13 @@ fence device, so Pacemaker runs without fencing, which is its fastest configurat
 import os
 import random
 import re
-import statistics
 import sys
 import tempfile
 import time
 from pathlib import Path
 
 from tests.package import debian, faults
+from tests.package.failover import describe_overlaps, describe_times
 from tests.package.failover_lab import KEEPALIVED, RAFTD, Lab
 from tests.package.hosts import ADDRESSES
 from tests.package.long_run import say
@@ -91,21 +91,20 @@ def print_memory(lab, node):
 
 
 def print_failover(hosts, probe, title, fault, repair):
-    chance, gaps, overlaps = random.Random(1), [], 0
+    chance, reports = random.Random(1), []
     for _ in range(ROUNDS):
         node = settle(hosts, probe)
         time.sleep(1 + 3 * chance.random())  # a random phase of Corosync's token
         since = time.monotonic()
         fault(node)
         probe.wait_for_takeover(ADDRESS, node)
-        gaps.append(probe.report([ADDRESS], since).gap_s)
+        gap_s = probe.report([ADDRESS], since).gap_s
         repair(node)
         settle(hosts, probe)
-        report = probe.report([ADDRESS], since)
-        overlaps += bool(report.doubles)
-        say(f"  {title} of {node}: {gaps[-1]:.2f} s, on two hosts for {report.double_s:.2f} s")
-    times = f"{statistics.median(gaps):.2f} s ({min(gaps):.2f} to {max(gaps):.2f})"
-    say(f"{title}, Pacemaker: {times}; two holders in {overlaps} of {ROUNDS}")
+        report = probe.report([ADDRESS], since)._replace(gap_s=gap_s)
+        reports.append(report)
+        say(f"  {title} of {node}: {gap_s:.2f} s, on two hosts for {report.double_s:.2f} s")
+    say(f"{title}, Pacemaker: {describe_times(reports)}; {describe_overlaps(reports)}")
 
 
 def main():
@@ -124,7 +123,7 @@ def main():
         say(f"memory of Pacemaker: {memory_mib(holder, 'pacemaker', 'corosync'):.0f} MiB")
         print_memory(lab, lab.gather())
         lab.stop(RAFTD, KEEPALIVED)
-        lab.on_all("systemctl disable --now raftd.target 'raftd@'$(hostname)")
+        lab.on_all("systemctl disable --now raftd.target")
         print_failover(hosts, probe, "partition", hosts.cut, hosts.heal)
         print_failover(hosts, probe, "power cut", hosts.power_off, hosts.power_on)
     return 0
