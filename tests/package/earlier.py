@@ -1,9 +1,9 @@
 """Builds the Debian packages of earlier releases from git, for the tests that upgrade from them.
 
-    python -m tests.package.earlier [COMMIT]
+    python -m tests.package.earlier [COMMIT]...
 
-builds the packages ahead of time, by default those of the previous release, and prints the path of
-raftd_*.deb. Each commit is built once, with its own `make deb`, and stays in the user's cache.
+builds the packages ahead of time, by default those that `make test-system` needs, and prints their
+paths. Each commit is built once, with its own `make deb`, and stays in the user's cache.
 """
 
 from __future__ import annotations
@@ -75,16 +75,17 @@ def _build(commit: str, directory: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m tests.package.earlier",
-        description="Build the Debian packages of an earlier release, unless they are cached.",
+        description="Build the Debian packages of earlier releases, unless they are cached.",
     )
-    parser.add_argument("commit", nargs="?", default=history.PREVIOUS, metavar="COMMIT")
-    commit = parser.parse_args().commit
-    if reason := history.why_missing(commit):
-        sys.exit(f"{parser.prog}: {reason}")
-    try:
-        print(package_of(commit))
-    except BuildFailed as error:
-        sys.exit(f"{parser.prog}: {error}")
+    needed = [history.FOURTH, history.PREVIOUS]
+    parser.add_argument("commits", nargs="*", default=needed, metavar="COMMIT")
+    for commit in parser.parse_args().commits:
+        if reason := history.why_missing(commit):
+            sys.exit(f"{parser.prog}: {reason}")
+        try:
+            print(package_of(commit))
+        except BuildFailed as error:
+            sys.exit(f"{parser.prog}: {error}")
 
 
 if __name__ == "__main__":

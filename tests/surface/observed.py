@@ -52,6 +52,18 @@ units prefer app node1 --return-after 5m; units; units prefer app none; units pr
 units forget app; kv put raftd/holders/retired.service node1; units forget retired
 units forget none
 """
+DISKS = """
+units reset-failed app; units reset-failed app none; units reset-failed none; disks
+"""
+"""`restart` and the commands that change a disk need root. The tests on booted hosts run them."""
+DISK = {
+    "id": "1",
+    "secret": "s",
+    "directory": "/srv/shop",
+    "port": 7800,
+    "hosts": ["node1", "node2"],
+    "addresses": ["192.0.2.1", "192.0.2.2"],
+}
 PASSWORDS = """
 clients add login --password --write a/; clients add login --password --common-name; clients list
 clients add login --no-password; clients remove login
@@ -144,6 +156,9 @@ def hosts():
         whole("raftctl --timeout 30 lock --wait 0 held -- true")
         run(HOSTS, token=token)
         run(PREFERENCES)
+        client.put("raftd/disks/shop", json.dumps(DISK))
+        client.put("raftd/replicas/shop/node1", '{"device": "/dev/vg0/shop", "size_bytes": 512}')
+        run(DISKS)
         report_metrics()
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-FIRST, SECOND, THIRD, FOURTH = "965bcf1", "caec2c7", "7e25d16", "d46ed30"
-"""The commits of the two releases called 0.1.0, of 0.2.0 and of 0.3.0."""
-PREVIOUS = FOURTH
+FIRST, SECOND, THIRD, FOURTH, FIFTH = "965bcf1", "caec2c7", "7e25d16", "d46ed30", "b5189a5"
+"""The commits of the two releases called 0.1.0, and of 0.2.0, 0.3.0 and 0.4.0."""
+PREVIOUS = FIFTH
 """The latest release, from which most users will upgrade."""
 REQUIRED = "RAFTD_TESTS_REQUIRED"
 GIT_DIRECTORY = Path(__file__).parents[2] / ".git"

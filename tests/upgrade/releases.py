@@ -14,10 +14,10 @@ from raftd.state_machine import features
 from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until
 from tests.upgrade import history
-from tests.upgrade.history import FIRST, FOURTH, SECOND, THIRD
+from tests.upgrade.history import FIFTH, FIRST, FOURTH, SECOND, THIRD
 
 CURRENT = "current"
-LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, FOURTH: 3, CURRENT: features.SUPPORTED}
+LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, FOURTH: 3, FIFTH: 4, CURRENT: features.SUPPORTED}
 """The feature level that each supports."""
 INTERRUPTED = (ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN)
 """The exit statuses of a raftctl command that an election has interrupted."""

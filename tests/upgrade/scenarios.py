@@ -18,11 +18,12 @@ from tests.system.client import CallError
 from tests.system.cluster import Cluster, free_port
 from tests.system.node import Node
 from tests.system.waiting import wait_until
-from tests.upgrade import passwords, site
+from tests.upgrade import disks, passwords, site
 from tests.upgrade.agents import Agents
 from tests.upgrade.elections import despite_elections
 from tests.upgrade.fencing import Fencing
 from tests.upgrade.releases import (
+    FIFTH,
     FIRST,
     FOURTH,
     LEVELS,
@@ -213,6 +214,16 @@ def serving(release, cluster, random):
     return {"keys": keys, **seen}
 
 
+def replicating(release, cluster, random):
+    """One node with the records of a replicated disk. shop.json has the settings of its copy."""
+    node = cluster["node1"]
+    _live(release, cluster, random, checks=True, stop=False)
+    disks.add(release, node, cluster.directory)
+    keys = keys_of(node)
+    node.stop()
+    return {"keys": keys}
+
+
 def restored(release, cluster, random):
     """One node that was made from a backup, and has had more writes."""
     node = cluster["node1"]
@@ -271,11 +282,12 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND, THIRD, FOURTH)),
-        (1, restored, (FIRST, SECOND, THIRD, FOURTH)),
-        (1, young, (FIRST, SECOND, THIRD, FOURTH)),
-        (3, joined, (THIRD, FOURTH)),
-        (3, serving, (FOURTH,)),
+        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
+        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
+        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
+        (3, joined, (THIRD, FOURTH, FIFTH)),
+        (3, serving, (FOURTH, FIFTH)),
+        (1, replicating, (FIFTH,)),
         (3, skipped, (SECOND,)),
         (1, refused, (SECOND,)),
         (1, returned, (FIRST,)),

@@ -19,11 +19,11 @@ from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
-from tests.upgrade.releases import FIRST, FOURTH, SECOND, THIRD
+from tests.upgrade.releases import FIFTH, FIRST, FOURTH, SECOND, THIRD
 from tests.upgrade.scenarios import SCENARIOS
 from tests.upgrade.stored import content, keys_in, unpack, upgraded
 
-NEEDS_TLS = {f"{THIRD}-joined", f"{FOURTH}-joined"}
+NEEDS_TLS = {name for name in SCENARIOS if name.endswith("-joined")}
 """live/test_third_release.py runs these nodes."""
 
 
@@ -70,7 +70,7 @@ async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, 
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH])
+@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH, FIFTH])
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
     config = tmp_path / "new.toml"

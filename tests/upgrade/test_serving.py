@@ -1,4 +1,4 @@
-"""Passwords, tokens, preferences and the agents' files, as 0.3.0 left them while it was serving.
+"""Passwords, tokens, preferences and the agents' files, as a release left them while serving.
 
 `serving` in scenarios.py describes the fixture. Its times are compared only with clocks that the
 tests set, so the results do not depend on the date or on the speed of the machine.
@@ -24,14 +24,14 @@ from raftd.workloads.status import Status
 from tests.node.cluster import NOON
 from tests.upgrade import passwords
 from tests.upgrade.agents import TTL_S
-from tests.upgrade.releases import FOURTH
+from tests.upgrade.releases import FIFTH, FOURTH
 from tests.upgrade.stored import unpack, upgraded
 
 UNIT = "app.service"
 CALL_S = 10
 
 
-@pytest.fixture(params=[FOURTH])
+@pytest.fixture(params=[FOURTH, FIFTH])
 def expected(request, tmp_path):
     """Unpack the data directories, and the directories host-NODE with /run and /etc."""
     found = unpack(f"{request.param}-serving", tmp_path)

@@ -7,12 +7,14 @@ from pathlib import Path
 import msgspec
 
 from raftd.node.admin.reports import ChangeReport, NodeReport
-from raftd.node.events.event import Event
+from raftd.node.events import event
 from raftd.raft.log import EntryType
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands
 from raftd.state_machine.state_machine import decode_command
 from raftd.wire import codec, joining, record
+
+Event = getattr(event, "Event", None) or event.RecordedEvent  # 0.4.0 renamed it
 
 
 def read_nested(message):

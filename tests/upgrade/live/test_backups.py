@@ -1,15 +1,18 @@
-"""`raftctl snapshot save` between this release and 0.3.0, with and without a quorum."""
+"""`raftctl snapshot save` between this release and earlier ones, with and without a quorum."""
 
 import json
 
 import pytest
 
 from tests.system.waiting import wait_until
-from tests.upgrade.releases import CURRENT, FOURTH, attempt, raftctl
+from tests.upgrade.releases import CURRENT, FIFTH, FOURTH, attempt, raftctl
 from tests.upgrade.scenarios import cluster_of
 
 
-@pytest.mark.parametrize(("command", "daemon"), [(CURRENT, FOURTH), (FOURTH, CURRENT)])
+@pytest.mark.parametrize(
+    ("command", "daemon"),
+    [(CURRENT, FOURTH), (FOURTH, CURRENT), (CURRENT, FIFTH), (FIFTH, CURRENT)],
+)
 def test_save_works_across_releases(command, daemon, tmp_path):
     with cluster_of(daemon, 2).start() as cluster:
         node, file = cluster["node1"], tmp_path / "backup"

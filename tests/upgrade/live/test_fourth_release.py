@@ -1,6 +1,8 @@
-"""From 0.3.0, with what it introduced: passwords and their tokens, preferences and fencing."""
+"""Upgrades with what 0.3.0 introduced: passwords and their tokens, preferences and fencing."""
 
 import json
+
+import pytest
 
 from tests.system.loopback import needs_namespaces
 from tests.system.waiting import wait_until
@@ -10,7 +12,7 @@ from tests.upgrade.elections import despite_elections
 from tests.upgrade.fencing import Fencing, now
 from tests.upgrade.live.checks import wait_until_equal
 from tests.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
-from tests.upgrade.releases import CURRENT, FOURTH, NOT_NOW, attempt, raftctl
+from tests.upgrade.releases import CURRENT, FIFTH, FOURTH, NOT_NOW, attempt, raftctl
 from tests.upgrade.scenarios import cluster_of, wait_for_level
 
 
@@ -73,13 +75,14 @@ def preference(release, node):
     return json.loads(raftctl(release, node, "-o json units"))["preference"]
 
 
-def wait_for_renewal(fencing, holder):
+def wait_for_renewal(earlier, fencing, holder):
     """Wait until the holder's agent has moved its deadline. The set must stay fenced meanwhile."""
+    longest_s = TTL_S if earlier == FOURTH else TTL_S + 10  # A direct lease gets a grace period.
 
     def deadline():
         found = fencing.deadline(holder)
         assert found is not None, f"the set is not fenced on {holder.name}"
-        assert found <= now() + TTL_S, "the watchdog would be fed after the lease has expired"
+        assert found <= now() + longest_s, "the watchdog would be fed after the lease has expired"
         return found
 
     before = deadline()
@@ -87,69 +90,71 @@ def wait_for_renewal(fencing, holder):
     fencing.wait_for_feed(holder)
 
 
-def start_fenced_set(cluster):
-    """Start the watchdog daemons and agents of 0.3.0. node1 runs the service."""
+def start_fenced_set(earlier, cluster):
+    """Start the watchdog daemons and agents of a release. node1 runs the service."""
     agents = cluster.belongings.enter_context(Agents(cluster, fenced=True))
     fencing = cluster.belongings.enter_context(Fencing(cluster))
     for node in cluster:
-        fencing.start(FOURTH, node)
-    agents.start_all(FOURTH)
+        fencing.start(earlier, node)
+    agents.start_all(earlier)
     return agents, fencing
 
 
 @needs_namespaces
-def test_new_agents_take_over_a_fenced_set_without_a_restart():
-    with cluster_of(FOURTH, 3).start() as cluster:
+@pytest.mark.parametrize("earlier", [FOURTH, FIFTH])
+def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
+    with cluster_of(earlier, 3).start() as cluster:
         first, _, third = cluster
-        agents, fencing = start_fenced_set(cluster)
+        agents, fencing = start_fenced_set(earlier, cluster)
         queue = records(first, "raftd/units/")
         for node in cluster:
             restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
-        wait_for_renewal(fencing, first)  # The old agent works with the new node.
+        wait_for_renewal(earlier, fencing, first)  # The old agent works with the new node.
 
         for node in cluster:
             agents.start(CURRENT, node)
-        wait_for_renewal(fencing, first)  # The old watchdog daemon serves the new agent.
+        wait_for_renewal(earlier, fencing, first)  # The old watchdog daemon serves the new agent.
         fencing.start(CURRENT, first)
-        wait_for_renewal(fencing, first)
+        wait_for_renewal(earlier, fencing, first)
 
-        agents.wait_for(FOURTH, node1="runs", node2="waits", node3="waits")
+        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
         assert records(first, "raftd/units/") == queue, "an agent has not kept its lease"
         reports = [json.loads(each) for each in records(first, "raftd/agents/").values()]
         assert [each["fence"] for each in reports] == ["on"] * 3
 
-        raftctl(FOURTH, first, "units move app node3")
+        raftctl(earlier, first, "units move app node3")
         agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
-        wait_for_renewal(fencing, third)
+        wait_for_renewal(earlier, fencing, third)
         assert fencing.deadline(first) is None
         assert agents.changes == ["start node1", "stop node1", "start node3"]
 
 
 @needs_namespaces
-def test_old_and_new_agents_follow_the_same_preference():
-    with cluster_of(FOURTH, 3).start() as cluster:
+@pytest.mark.parametrize("earlier", [FOURTH, FIFTH])
+def test_old_and_new_agents_follow_the_same_preference(earlier):
+    with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster
-        agents, fencing = start_fenced_set(cluster)
-        raftctl(FOURTH, first, "units prefer app node1 node3 --return-after 1s")
+        agents, fencing = start_fenced_set(earlier, cluster)
+        raftctl(earlier, first, "units prefer app node1 node3 --return-after 1s")
         for node in cluster:
             restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
         agents.start(CURRENT, first)
         stored = {"nodes": ["node1", "node3"], "return_after_ms": 1000, "suspended": False}
-        assert preference(CURRENT, second) == preference(FOURTH, second) == stored
+        assert preference(CURRENT, second) == preference(earlier, second) == stored
         assert agents.changes == ["start node1"]
 
         # node2 is next in the queue, but the old agent on node3 is preferred.
         raftctl(CURRENT, second, "drain node1", repeat_on=NOT_NOW)
         agents.wait_for(CURRENT, node3="runs")
-        wait_for_renewal(fencing, third)
+        wait_for_renewal(earlier, fencing, third)
         raftctl(CURRENT, second, "undrain node1")  # The new agent asks the old one for the set.
-        agents.wait_for(FOURTH, node1="runs", node2="waits", node3="waits")
+        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
 
         raftctl(CURRENT, second, "units prefer app node3 --return-after 1s")  # And the reverse.
-        agents.wait_for(FOURTH, node1="waits", node2="waits", node3="runs")
+        agents.wait_for(earlier, node1="waits", node2="waits", node3="runs")
         assert agents.changes == [
             *("start node1", "stop node1", "start node3", "stop node3"),
             *("start node1", "stop node1", "start node3"),

@@ -1,4 +1,4 @@
-"""While one member runs 0.2.0 or 0.3.0, the upgraded nodes can go back to that release."""
+"""While one member runs 0.2.0 or later, the upgraded nodes can go back to that release."""
 
 import json
 from pathlib import Path
@@ -16,6 +16,7 @@ from tests.upgrade.live.checks import wait_until_equal
 from tests.upgrade.live.steps import lead_and_serve, restart
 from tests.upgrade.releases import (
     CURRENT,
+    FIFTH,
     FOURTH,
     LEVELS,
     NOT_NOW,
@@ -43,7 +44,7 @@ def restart_with_tap(cluster, node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [THIRD, FOURTH])
+@pytest.mark.parametrize("earlier", [THIRD, FOURTH, FIFTH])
 def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
     with cluster_of(earlier, 3) as cluster:
         site.form(earlier, cluster)

@@ -15,6 +15,7 @@ from tests.upgrade.live.checks import context_of, has_new_level, wait_until_equa
 from tests.upgrade.live.steps import encrypted, restart, transfer_leadership
 from tests.upgrade.releases import (
     CURRENT,
+    FIFTH,
     FOURTH,
     LEVELS,
     NOT_NOW,
@@ -29,7 +30,7 @@ from tests.upgrade.scenarios import cluster_of, keys_of, write
 from tests.upgrade.stored import content
 
 PROGRAM = Path(__file__).with_name("program.py")
-LOCK_OPTIONS = {SECOND: {"reserve": 1}, FOURTH: {"ttl": 60}}
+LOCK_OPTIONS = {SECOND: {"reserve": 1}, FOURTH: {"ttl": 60}, FIFTH: {"ttl": 60}}
 """The lock must outlast a restart of its node on a slow machine. 0.1.0 has a fixed TTL."""
 
 
@@ -43,7 +44,7 @@ def wait_for_writes(cluster, programs):
     wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
 
 
-@pytest.mark.parametrize("earlier", [SECOND, FOURTH])
+@pytest.mark.parametrize("earlier", [SECOND, FOURTH, FIFTH])
 def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
     with encrypted(earlier) as cluster:
         first, second, third = cluster
@@ -79,7 +80,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH])
 def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
     history.require(release)
@@ -95,7 +96,7 @@ def test_both_releases_compute_the_same_hashes(release):
         wait_until_equal(cluster, level=LEVELS[release])
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH])
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH])
 def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
     history.require(release)
     with cluster_of(CURRENT, 1).start() as cluster:
@@ -123,7 +124,7 @@ CALLS = (
 )
 
 
-@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH])
+@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH, FIFTH])
 def test_the_earlier_raftctl_gets_the_same_fields(earlier):
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:

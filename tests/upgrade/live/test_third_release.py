@@ -12,7 +12,7 @@ from tests.upgrade.agents import Agents
 from tests.upgrade.elections import despite_elections
 from tests.upgrade.live.checks import wait_until_equal
 from tests.upgrade.live.steps import lead_and_serve, restart
-from tests.upgrade.releases import CURRENT, FOURTH, THIRD, raftctl, run_python
+from tests.upgrade.releases import CURRENT, FIFTH, FOURTH, THIRD, raftctl, run_python
 from tests.upgrade.scenarios import cluster_of, keys_of
 from tests.upgrade.stored import unpack
 
@@ -63,7 +63,7 @@ def end_sessions(node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("release", [THIRD, FOURTH])
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH])
 def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
     expected = unpack(f"{release}-joined", tmp_path)
     with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
