@@ -10,10 +10,10 @@ from collections.abc import Sequence
 import click
 
 from raftctl import exit_codes
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, ReaderGone
 from raftctl.options import Group
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd import __version__
 
@@ -85,7 +85,7 @@ def root(ctx: click.Context) -> None:
     raftctl connects to the node on this host, which does not have to be the leader. If several
     nodes run on this host, select one with --node, --socket or RAFTD_SOCKET.
     """
-    ctx.ensure_object(Session)
+    ctx.ensure_object(CommandSession)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -109,7 +109,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _run(argv: Sequence[str] | None) -> int:
     # Ctrl-C can come between the creation of one of the library's coroutines and its first step.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
-    session = Session()
+    session = CommandSession()
     try:
         result = root.main(argv, prog_name="raftctl", standalone_mode=False, obj=session)
     except (ReaderGone, BrokenPipeError):

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.failure import Failure
-from raftctl.session import Session
 from raftd.client.protocol import KV, LEASES, NODE
 from raftd.workloads.keys import DISKS, JOBS, SERVICES
 
@@ -98,9 +98,9 @@ def complete_units(
 
 
 def _completed(
-    ctx: click.Context, start: str, find: Callable[[Session, str], list[str]]
+    ctx: click.Context, start: str, find: Callable[[CommandSession, str], list[str]]
 ) -> list[CompletionItem]:
-    session = ctx.ensure_object(Session)
+    session = ctx.ensure_object(CommandSession)
     session.timeout = TIMEOUT_S
     try:
         found = find(session, start)
@@ -121,17 +121,17 @@ def _can_offer(word: str, start: str) -> bool:
     return not re.search(r"[`\ufffd]|\\(?!\w)", word[len(start) :])
 
 
-def _members(session: Session, _start: str) -> list[str]:
+def _members(session: CommandSession, _start: str) -> list[str]:
     answer = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})
     return [member["name"] for member in answer["status"]["members"]]
 
 
-def _clients(session: Session, _start: str) -> list[str]:
+def _clients(session: CommandSession, _start: str) -> list[str]:
     answer = session.call(f"{NODE}.ListClients", {"stale": True, "timeout_ms": session.timeout_ms})
     return [client["name"] for client in answer["clients"]]
 
 
-def _keys(session: Session, start: str) -> list[str]:
+def _keys(session: CommandSession, start: str) -> list[str]:
     parameters: dict[str, Any] = {
         "prefix": b2a_base64(start.encode(), newline=False).decode(),
         "limit": MAX_KEYS,
@@ -143,7 +143,7 @@ def _keys(session: Session, start: str) -> list[str]:
     return list(dict.fromkeys(_to_next_slash(text, len(start)) for text in texts))
 
 
-def _locks(session: Session, _start: str) -> list[str]:
+def _locks(session: CommandSession, _start: str) -> list[str]:
     parameters = {"stale": True, "timeout_ms": session.timeout_ms}
     claims = session.call(f"{LEASES}.Locks", parameters)["claims"]
     names = (a2b_base64(each["lock"]).decode(errors="replace") for each in claims)
@@ -151,20 +151,20 @@ def _locks(session: Session, _start: str) -> list[str]:
     return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
 
 
-def _jobs(session: Session, start: str) -> list[str]:
+def _jobs(session: CommandSession, start: str) -> list[str]:
     return [key.removeprefix(JOBS) for key in _keys(session, JOBS + start)]
 
 
-def _disks(session: Session, start: str) -> list[str]:
+def _disks(session: CommandSession, start: str) -> list[str]:
     return [key.removeprefix(DISKS) for key in _keys(session, DISKS + start)]
 
 
-def _recorded_units(session: Session, start: str) -> list[str]:
+def _recorded_units(session: CommandSession, start: str) -> list[str]:
     keys = _keys(session, SERVICES + start)
     return [key.removeprefix(SERVICES).removesuffix(".service") for key in keys]
 
 
-def _units(session: Session, _start: str) -> list[str]:
+def _units(session: CommandSession, _start: str) -> list[str]:
     from raftctl.elect.survey import units  # noqa: PLC0415 - rarely needed
 
     return [name.removesuffix(".service") for name in units(session, stale=True)]

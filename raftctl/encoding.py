@@ -1,26 +1,10 @@
-"""Converts keys and values between the command line, the socket (base64) and JSON.
-
-A command-line argument is taken as the bytes that the shell passed, whether or not they are UTF-8.
-With --base64, keys and values are base64 in arguments, input and output.
-"""
+"""Converts keys and values to and from base64, which is their form on the socket."""
 
 from __future__ import annotations
 
-import os
-import sys
 from binascii import Error, a2b_base64, b2a_base64
-from typing import TYPE_CHECKING, Any
-
-import click
 
 from raftctl.failure import Failure
-from raftd.client.protocol import MAX_MESSAGE_BYTES
-
-if TYPE_CHECKING:
-    from raftctl.answers import Item
-
-MAX_INPUT_BYTES = MAX_MESSAGE_BYTES
-"""The maximum size of a value read from a file or standard input. No call can carry more."""
 
 
 def wire(data: bytes) -> str:
@@ -33,59 +17,3 @@ def from_wire(text: str) -> bytes:
         return a2b_base64(text, strict_mode=True)
     except (Error, TypeError, ValueError):
         raise Failure("invalid response from the daemon: a value is not base64") from None
-
-
-def argument(word: str, name: str, *, base64: bool) -> bytes:
-    """Return the bytes of a command-line argument. Raises click.UsageError."""
-    data = os.fsencode(word)
-    return _decoded(data, name) if base64 else data
-
-
-def value(word: str | None, file: str | None, *, base64: bool) -> bytes:
-    """Read a value from the command line, from standard input ("-"), or from a file.
-
-    Raises click.UsageError, Failure.
-    """
-    if file is None and word is not None and word != "-":
-        return argument(word, "VALUE", base64=base64)
-    data = _read(file if file is not None else "-")
-    return _decoded(data.strip(), file or "standard input") if base64 else data
-
-
-def _read(file: str) -> bytes:
-    try:
-        if file == "-":
-            data = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1) if sys.stdin is not None else b""
-        else:
-            with open(file, "rb") as stream:  # noqa: PTH123 - avoids importing pathlib
-                data = stream.read(MAX_INPUT_BYTES + 1)
-    except OSError as error:
-        raise Failure(f"cannot read {file}: {error.strerror}") from None
-    if len(data) > MAX_INPUT_BYTES:
-        raise Failure(f"{file}: the value exceeds the limit of {MAX_INPUT_BYTES} bytes")
-    return data
-
-
-def _decoded(data: bytes, name: str) -> bytes:
-    try:
-        return a2b_base64(data, strict_mode=True)
-    except (Error, ValueError) as error:
-        raise click.UsageError(f"{name} is not base64 ({error}).") from None
-
-
-def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:
-    """Return {name: text} for UTF-8, or {name_base64: ...} for other bytes or with `base64`."""
-    if not base64:
-        try:
-            return {name: data.decode()}
-        except UnicodeDecodeError:
-            pass
-    return {f"{name}_base64": wire(data)}
-
-
-def item_json(item: Item, *, base64: bool, keys_only: bool = False) -> dict[str, Any]:
-    key = fields("key", from_wire(item["key"]), base64=base64)
-    rest = {} if keys_only else fields("value", from_wire(item["value"]), base64=base64)
-    numbers = {name: item.get(name) for name in ("created", "modified", "version", "lease")}
-    numbers["revision"] = item["modified"]  # the field's original name, which scripts use
-    return {**key, **rest, **{name: number for name, number in numbers.items() if number}}

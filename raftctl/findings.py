@@ -1,13 +1,8 @@
-"""Extracts the daemon's findings from a status, and formats them for display."""
+"""Extracts the daemon's findings from a status."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
-
-from raftctl import table
-from raftctl.table import Paint
-from raftctl.text import clean
 
 if TYPE_CHECKING:
     from raftctl.answers import Finding, Status
@@ -60,20 +55,3 @@ def is_about_writing(finding: Finding) -> bool:
 def sentence(finding: Finding) -> str:
     cause = finding["cause"]
     return cause if is_about_writing(finding) else f"{finding['subject']}: {cause}"
-
-
-def look(finding: Finding) -> str:
-    return "bad" if finding["severity"] == CRITICAL else "strong"
-
-
-def lines(findings: Sequence[Finding], width: int, paint: Paint) -> list[str]:
-    """Format each finding as a paragraph. Commands are not wrapped, so that they can be copied."""
-    shown = []
-    for each in findings:
-        head = clean(f"{each['severity'].upper()} {each['code']} {each['subject']}")
-        blocks = " (blocks a reboot of this host)" if each["blocks_reboot"] else ""
-        where = f", on {host}" if (host := each.get("host")) else ""
-        shown += ["", paint(head, look(each)) + blocks]
-        shown += [f"  {line}" for line in table.wrap(clean(each["cause"]), max(20, width - 2))]
-        shown.append(clean(f"  Next{where}: {each['command']}"))
-    return shown[1:]

@@ -1,4 +1,4 @@
-"""Reads all keys that begin with a prefix."""
+"""Reads the keys that begin with a prefix, or their history, page by page."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from raftctl import encoding
-from raftctl.failure import checked_reply
+from raftctl.call_errors import checked_reply
 from raftctl.session import Session
+from raftd.client.paging import Keys, Past
 
 if TYPE_CHECKING:
-    from raftctl.answers import Item
+    from raftctl.answers import Event, Item
 
 _NO_OPTIONS: Mapping[str, Any] = MappingProxyType({})
 
@@ -40,8 +41,6 @@ def pages(
     """Yield the keys under `prefix` page by page, so that a large range needs little memory.
 
     All pages are read at the same revision. `options` may contain `stale` and `revision`."""
-    from raftd.client.paging import Keys  # noqa: PLC0415 - the typed calls are slow to import
-
     keys = Keys(prefix, limit=limit, **options)
     while (call := keys.next_call()) is not None:
         reply = session.call(call.method, call.within(session.seconds))
@@ -49,3 +48,17 @@ def pages(
             items = keys.take(call.answer({"revision": 0} | reply))
         if items:
             yield reply["items"]
+
+
+def history_pages(
+    session: Session, parameters: dict[str, Any], count: int
+) -> Iterator[list[Event]]:
+    """Yield the newest `count` changes, one page at a time."""
+    key = encoding.from_wire(parameters["key"])
+    past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
+    while (call := past.next_call()) is not None:
+        reply = session.call(call.method, parameters | call.within(session.seconds))
+        with checked_reply():
+            events = past.take(call.answer(reply))
+        if events:
+            yield reply["events"][: len(events)]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from raftctl import encoding, table
-from raftctl.session import Session
+from raftctl import encoding, json_fields, table
+from raftctl.command_session import CommandSession
 from raftctl.table import Cell, Column
 from raftctl.text import columns, cut, readable
 
@@ -18,7 +18,11 @@ _WITH_LEASES = (*_HEADS[:2], Column("LEASE", right=True), _HEADS[2])
 
 
 def show(
-    session: Session, pages: Iterable[Sequence[Item]], *, keys_only: bool = False, base64: bool
+    session: CommandSession,
+    pages: Iterable[Sequence[Item]],
+    *,
+    keys_only: bool = False,
+    base64: bool,
 ) -> None:
     """Print pages of keys.
 
@@ -29,7 +33,7 @@ def show(
     for page in pages:
         if session.json:
             for item in page:
-                printer.json(encoding.item_json(item, base64=base64, keys_only=keys_only))
+                printer.json(json_fields.item_json(item, base64=base64, keys_only=keys_only))
         elif keys_only:
             printer.lines(_shown(item["key"], base64) for item in page)
         else:
@@ -43,7 +47,7 @@ def _heads(page: Sequence[Item]) -> Sequence[Column]:
 
 
 def _table(
-    session: Session, page: Sequence[Item], heads: Sequence[Column], base64: bool
+    session: CommandSession, page: Sequence[Item], heads: Sequence[Column], base64: bool
 ) -> list[str]:
     """Format one page as a table. On a terminal, values are truncated to fit the line."""
     printer = session.printer

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
-from raftctl.session import DEFAULT_TIMEOUT, Session
+from raftctl.session import DEFAULT_TIMEOUT
 from raftd import quantities
 from raftd.client import discovery
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 SETTINGS: dict[str, Any] = {"help_option_names": ["-h", "--help"], "max_content_width": 80}
-pass_session = click.make_pass_decorator(Session, ensure=True)
+pass_session = click.make_pass_decorator(CommandSession, ensure=True)
 
 
 def _seconds(text: str) -> float:
@@ -37,7 +38,7 @@ def _seconds(text: str) -> float:
 
 def _keep(ctx: click.Context, option: click.Parameter, value: Any) -> None:
     if value is not None and option.name is not None:
-        setattr(ctx.ensure_object(Session), option.name, value)
+        setattr(ctx.ensure_object(CommandSession), option.name, value)
 
 
 def _complete_nodes(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftctl import encoding
+from raftctl import arguments
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftd import pem
@@ -13,6 +13,6 @@ def read(file: str, kind: str, remedy: str, code: ExitCode = ExitCode.USAGE) -> 
 
     Nothing else is returned, so a private key in the same file is not sent. Raises Failure."""
     try:
-        return pem.extract(encoding.value(None, file, base64=False), kind)
+        return pem.extract(arguments.value(None, file, base64=False), kind)
     except pem.PemError as error:
         raise Failure(f"{file} {error}: {remedy}", code) from None

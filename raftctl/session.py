@@ -1,21 +1,22 @@
-"""The state of one raftctl invocation: its daemon connection, timeout and output format."""
+"""`Session`: a program's connection to the local node."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from raftctl import discovery, failure
-from raftctl.printer import Printer
+from raftctl import call_errors, discovery
 from raftd.client.blocking import BlockingConnection
 from raftd.client.errors import CallError, NoAnswer
-from raftd.client.protocol import daemon_timeout_ms
+from raftd.client.protocol import NODE, daemon_timeout_ms
 
 DEFAULT_TIMEOUT = 5.0
+_PEER_TIMEOUT_MS = 1000
+"""How long the node waits for the other members. A member that takes longer counts as down."""
 
 
 class Session:
-    """Holds the global options and the connection for the commands.
+    """Holds the choice of the node, the timeout and the connection, which is opened on demand.
 
     Methods that call the daemon raise only Failure.
     """
@@ -23,15 +24,9 @@ class Session:
     def __init__(self) -> None:
         self.node: str | None = None
         self.socket: str | None = None
-        self.output = "table"
         self.timeout: float | None = None
         """The value of --timeout in seconds, or None if the option was not given."""
-        self.printer = Printer()
         self._connection: BlockingConnection | None = None
-
-    @property
-    def json(self) -> bool:
-        return self.output == "json"
 
     @property
     def seconds(self) -> float:
@@ -52,9 +47,9 @@ class Session:
         try:
             return connection.call(method, parameters)
         except CallError as error:
-            raise failure.of_call_error(error, method, changes=changes) from error
+            raise call_errors.of_call_error(error, method, changes=changes) from error
         except NoAnswer as error:
-            raise failure.of_no_answer(error, changes=changes) from error
+            raise call_errors.of_no_answer(error, changes=changes) from error
 
     def stream(
         self, method: str, parameters: Mapping[str, Any] | None = None
@@ -64,9 +59,9 @@ class Session:
         try:
             yield from connection.stream(method, parameters)
         except CallError as error:
-            raise failure.of_call_error(error, method, changes=False) from error
+            raise call_errors.of_call_error(error, method, changes=False) from error
         except NoAnswer as error:
-            raise failure.of_no_answer(error, changes=False) from error
+            raise call_errors.of_no_answer(error, changes=False) from error
 
     def close(self) -> None:
         """Close the connection. The next call reconnects."""
@@ -80,5 +75,13 @@ class Session:
             try:
                 self._connection = BlockingConnection(path, self.seconds)
             except NoAnswer as error:
-                raise failure.of_no_answer(error, changes=False) from error
+                raise call_errors.of_no_answer(error, changes=False) from error
         return self._connection
+
+
+def fetch_status(session: Session) -> dict[str, Any]:
+    """Return the cluster status exactly as the node reports it."""
+    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
+    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": timeout_ms})["status"]
+    assert isinstance(status, dict)
+    return status

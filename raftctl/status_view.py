@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftctl import findings, formats, table
+from raftctl import findings, findings_view, formats, table
 from raftctl.printer import UNLIMITED
 from raftctl.table import Cell, Column, Paint, Row
 from raftctl.text import clean
@@ -190,7 +190,7 @@ def _number(value: int | None) -> str:
 
 def _problems(status: Status, width: int, paint: Paint) -> list[str]:
     problems = [
-        (clean(each["subject"]), Cell(each["cause"], findings.look(each)))
+        (clean(each["subject"]), Cell(each["cause"], findings_view.look(each)))
         for each in findings.of(status)
         if not findings.is_about_writing(each)  # already shown in the first line
     ]

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from raftctl import encoding
+from raftctl import arguments, encoding
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.text import cut
@@ -40,7 +40,7 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
     """Return the transaction in `file`, with keys and values in base64. Raises Failure.
 
     In the file, keys and values are text unless `base64` is set."""
-    data = encoding.value(None, file, base64=False)
+    data = arguments.value(None, file, base64=False)
     try:
         # An object becomes a tuple of pairs, because a dict would hide a repeated field.
         return _Reader(base64).txn(json.loads(data, object_pairs_hook=tuple), "")
@@ -132,7 +132,7 @@ class _Reader:
         if not self._base64:
             return encoding.wire(text.encode("utf-8", "surrogatepass"))
         try:
-            return encoding.wire(encoding.argument(text, where, base64=True))
+            return encoding.wire(arguments.argument(text, where, base64=True))
         except (click.UsageError, UnicodeError):
             raise _Wrong(where, f"{_shown(text)} is not base64, which --base64 requires") from None
 

@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from raftctl import encoding, pem_file, table
+from raftctl import arguments, encoding, pem_file, table
+from raftctl.command_session import CommandSession
 from raftctl.commands.clients_key import key
 from raftctl.completion import complete_clients, complete_files, complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean, readable
 from raftd import pem
@@ -49,7 +49,7 @@ clients.add_command(key)
     "--stale", is_flag=True, help="Read this node's local copy. Does not require a quorum."
 )
 @pass_session
-def list_clients(session: Session, stale: bool) -> None:
+def list_clients(session: CommandSession, stale: bool) -> None:
     """List the clients and their permissions.
 
     Certificates are identified by the first digits of their SHA-256 fingerprint.
@@ -114,7 +114,7 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
 )
 @pass_session
 def add(
-    session: Session,
+    session: CommandSession,
     /,
     name: str,
     file: str | None,
@@ -171,7 +171,7 @@ def _read_password(name: str) -> str:
         prompt = f"Password for {name} (it is not shown)"
         text: str = click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True)
     else:
-        text = encoding.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
+        text = arguments.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
         text = text.removesuffix("\n").removesuffix("\r")
     if not text or re.search("[\0\r\n\ud800-\udfff]", text):
         raise Failure("the password must be one non-empty line of UTF-8 text", ExitCode.USAGE)
@@ -196,7 +196,7 @@ def _certificates_in(file: str) -> str:
 @clients.command(examples="raftctl clients remove patroni")
 @click.argument("name", shell_complete=complete_clients, callback=_name)
 @pass_session
-def remove(session: Session, /, name: str) -> None:
+def remove(session: CommandSession, /, name: str) -> None:
     """Remove a client and revoke its access.
 
     The client's connections are closed, its tokens are revoked, and its leases expire. Keys that
@@ -222,7 +222,7 @@ def remove(session: Session, /, name: str) -> None:
 
 @clients.command(examples=_CA)
 @pass_session
-def ca(session: Session) -> None:
+def ca(session: CommandSession) -> None:
     """Print the CA bundle that clients use to verify the nodes.
 
     The bundle contains one CA certificate for each member. Distribute a new bundle to the clients

@@ -8,16 +8,16 @@ from contextlib import ExitStack
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 
 
 @click.command(cls=Command, examples="raftctl clients key patroni")
 @click.argument("name")
 @pass_session
-def key(session: Session, /, name: str) -> None:
+def key(session: CommandSession, /, name: str) -> None:
     """Generate a private key and certificate for a client.
 
     This creates NAME.key and NAME.pem in the current directory. NAME.pem is a self-signed

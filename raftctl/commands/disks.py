@@ -13,15 +13,16 @@ from typing import Any
 import click
 
 from raftctl import formats, table
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_disks, complete_files, complete_members
 from raftctl.disk import adding, choosing
 from raftctl.disk.copy import load, locked
 from raftctl.disk.directory import check_path
-from raftctl.disk.store import Store, survey
+from raftctl.disk.store import Store
+from raftctl.disk.survey import survey
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean
 from raftd.workloads.disks import CURRENT, SYNCING, Disk, Report
@@ -43,7 +44,7 @@ def disks(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(Session)
+    session = ctx.ensure_object(CommandSession)
     printer = session.printer
     found = [_as_json(name, disk) for name, disk in survey(session)[0].items()]
     copies = [(disk, copy) for disk in found for copy in disk["copies"]]
@@ -118,7 +119,7 @@ def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
     help="The TCP port for replication (default: the first free port from 7800).",
 )
 @pass_session
-def add(session: Session, /, name: str, device: str, directory: str, **options: Any) -> None:
+def add(session: CommandSession, /, name: str, device: str, directory: str, **options: Any) -> None:
     """Set up this host's copy of the disk NAME.
 
     Run this on both hosts. DEVICE must be an unused block device without a signature. The disk is
@@ -143,7 +144,7 @@ def add(session: Session, /, name: str, device: str, directory: str, **options: 
 @click.option("--mkfs", is_flag=True, help="Create the file system, and import the directory.")
 @_YES
 @pass_session
-def use(session: Session, name: str, mkfs: bool, yes: bool) -> None:
+def use(session: CommandSession, name: str, mkfs: bool, yes: bool) -> None:
     """Declare this host's copy of NAME the current one.
 
     For a new disk, run this once with --mkfs, on the host whose directory has the data. Both copies
@@ -162,7 +163,7 @@ def use(session: Session, name: str, mkfs: bool, yes: bool) -> None:
 @_NAME
 @_YES
 @pass_session
-def discard(session: Session, name: str, yes: bool) -> None:
+def discard(session: CommandSession, name: str, yes: bool) -> None:
     """Overwrite this host's diverged copy of NAME.
 
     This resolves the split-brain that follows `raftctl disks use` on the other host. The writes
@@ -177,7 +178,7 @@ def discard(session: Session, name: str, yes: bool) -> None:
 @_NAME
 @_YES
 @pass_session
-def remove(session: Session, name: str, yes: bool) -> None:
+def remove(session: CommandSession, name: str, yes: bool) -> None:
     """Remove this host's copy of NAME.
 
     First disable the service's agent on this host. The command erases DRBD's metadata and
@@ -190,7 +191,7 @@ def remove(session: Session, name: str, yes: bool) -> None:
 
 
 @contextmanager
-def _changing(session: Session, name: str) -> Iterator[tuple[Store, int]]:
+def _changing(session: CommandSession, name: str) -> Iterator[tuple[Store, int]]:
     """Check the name, the user and the quorum. Yield the store and the disk's lock."""
     # drbdadm gives "all" and "minor-N" a special meaning.
     if not re.fullmatch(r"(?!all$|minor-)[A-Za-z][\w-]{0,30}", name, re.ASCII):
@@ -221,7 +222,7 @@ def _confirm(name: str, yes: bool, loss: str) -> None:
         raise Failure("not confirmed, so nothing was changed", ExitCode.REFUSED)
 
 
-def _print(session: Session, name: str, message: str) -> None:
+def _print(session: CommandSession, name: str, message: str) -> None:
     if session.json:
         session.printer.json({"disk": name, "message": message})
     else:

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl import check, discovery, findings, services, stopped_node
-from raftctl.commands.status import fetch
+from raftctl import check, discovery, findings, findings_view, services, stopped_node
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.reboot import turns
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftctl.text import clean
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ raftctl doctor -o json | jq -r '.findings[].code'
     help="The configuration file to check if the node does not respond.",
 )
 @pass_session
-def doctor(session: Session, config: Path | None) -> int:
+def doctor(session: CommandSession, config: Path | None) -> int:
     """Diagnose problems and suggest how to fix them.
 
     Lists the problems (findings) that all reachable nodes report, each with its cause and a
@@ -50,7 +50,7 @@ def doctor(session: Session, config: Path | None) -> int:
     """
     answered: list[str] = []
     try:
-        status: Status = turns.warn(session, fetch(session), time.time_ns() // 1_000_000)  # type: ignore[assignment]
+        status: Status = turns.warn(session, fetch_status(session), time.time_ns() // 1_000_000)  # type: ignore[assignment]
     except Failure as failure:
         if failure.code not in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}:
             raise
@@ -75,12 +75,14 @@ def _not_set_up() -> Finding:
     return findings.make("node-down", findings.CRITICAL, "this host", cause, "raftd init --help")
 
 
-def _show(session: Session, state: check.State, found: list[Finding], answered: list[str]) -> int:
+def _show(
+    session: CommandSession, state: check.State, found: list[Finding], answered: list[str]
+) -> int:
     printer = session.printer
     if session.json:
         printer.json({"state": state.name.lower(), "findings": found, "answered": answered})
     elif found:
-        printer.lines(findings.lines(found, printer.columns, printer.paint))
+        printer.lines(findings_view.lines(found, printer.columns, printer.paint))
         if state is check.State.UNKNOWN and answered:
             printer.lines(["", _INCOMPLETE])
     else:

@@ -8,13 +8,13 @@ from contextlib import suppress
 import click
 
 from raftctl import encoding
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_members
 from raftctl.elect import survey
 from raftctl.elect.survey import Survey
 from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd.client.protocol import KV, NODE
 from raftd.workloads.keys import DRAINED
@@ -31,7 +31,7 @@ raftctl drain node2     another node
 @click.argument("name", required=False, shell_complete=complete_members)
 @click.option("--force", is_flag=True, help="Drain even if no other voter can become the leader.")
 @pass_session
-def drain(session: Session, name: str | None, force: bool) -> None:
+def drain(session: CommandSession, name: str | None, force: bool) -> None:
     """Move leadership and services off a node for maintenance.
 
     NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
@@ -61,7 +61,7 @@ def drain(session: Session, name: str | None, force: bool) -> None:
 
 
 def _move_units(
-    session: Session, who: str, before: dict[str, list[Candidate]]
+    session: CommandSession, who: str, before: dict[str, list[Candidate]]
 ) -> list[tuple[str, Candidate]]:
     """Wait until other nodes have taken over the services of the node `who`.
 
@@ -88,7 +88,7 @@ def _move_units(
 @click.command(cls=Command, examples="raftctl undrain")
 @click.argument("name", required=False, shell_complete=complete_members)
 @pass_session
-def undrain(session: Session, name: str | None) -> None:
+def undrain(session: CommandSession, name: str | None) -> None:
     """Return a drained node to service after maintenance.
 
     The node is eligible again to become the leader and to run elected services. NAME defaults to
@@ -108,7 +108,7 @@ def undrain(session: Session, name: str | None) -> None:
         session.printer.lines([clean(f"{who} is no longer drained")])
 
 
-def _call(session: Session, method: str, name: str | None, more: dict[str, bool]) -> str:
+def _call(session: CommandSession, method: str, name: str | None, more: dict[str, bool]) -> str:
     parameters: dict[str, object] = {"timeout_ms": session.timeout_ms, **more}
     if name is not None:
         parameters["name"] = name

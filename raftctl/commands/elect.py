@@ -6,6 +6,7 @@ import os
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.elect import settings
 from raftctl.elect.admission import judge, unsaved_sets
 from raftctl.elect.files import Files
@@ -16,7 +17,6 @@ from raftctl.elect.unit_set import Graph, mount_users
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 
 
 @click.command(cls=Command, examples="systemctl enable --now raftd-elect@nginx")
@@ -28,7 +28,7 @@ from raftctl.session import Session
     "--prepare", is_flag=True, help="Only validate the set and save it for the next boot."
 )
 @pass_session
-def elect(session: Session, unit: str, stops: bool, prepare: bool) -> None:
+def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> None:
     """Run the failover agent for a service (used by systemd).
 
     The agent runs the service or target UNIT on one host at a time, and starts it on a standby if

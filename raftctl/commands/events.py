@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 import click
 
 from raftctl import table
+from raftctl.command_session import CommandSession
 from raftctl.elect import survey
 from raftctl.explain import leaders, moves, outages, records
 from raftctl.failure import Failure
 from raftctl.formats import moment
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd.quantities import duration_s
 
@@ -44,7 +44,7 @@ class _Line(NamedTuple):
     "--since", metavar="DURATION", help="Show only recent events, such as the last 90min or 7d."
 )
 @pass_session
-def events(session: Session, since: str | None) -> None:
+def events(session: CommandSession, since: str | None) -> None:
     """List leader changes, failovers, outages and restarts.
 
     Events are listed oldest first. They include every move of a service, and every interval in
@@ -79,7 +79,7 @@ def events(session: Session, since: str | None) -> None:
         click.echo(f"raftctl: {clean(gap)}", err=True)
 
 
-def _of_units(session: Session, found: records.Records) -> Iterator[_Line]:
+def _of_units(session: CommandSession, found: records.Records) -> Iterator[_Line]:
     known = moves.moves(session)
     for move in known:
         text = f"{move.unit} {move.way}: {move.reason}"

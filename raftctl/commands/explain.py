@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from raftctl import table
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_units
 from raftctl.elect import survey
 from raftctl.exit_codes import ExitCode
@@ -15,7 +16,6 @@ from raftctl.explain.services import explain_unit
 from raftctl.failure import Failure
 from raftctl.formats import duration, moment
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 
 _EXAMPLES = """
 raftctl explain           the last leader change
@@ -30,7 +30,7 @@ Facts = list[tuple[str, str | None]]
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("what", metavar="[TERM|UNIT]", required=False, shell_complete=complete_units)
 @pass_session
-def explain(session: Session, what: str | None) -> None:
+def explain(session: CommandSession, what: str | None) -> None:
     """Explain why the leader changed or a service failed over.
 
     Without an argument, the command explains the last leader change. With TERM, it explains the
@@ -58,7 +58,7 @@ def explain(session: Session, what: str | None) -> None:
     printer.lines(table.fields(pairs, printer.columns, printer.paint))
 
 
-def _explain_term(session: Session, term: int | None) -> dict[str, Any]:
+def _explain_term(session: CommandSession, term: int | None) -> dict[str, Any]:
     found = records.fetch(session)
     changes = leaders.changes(found)
     wanted = [each for each in changes if term in {None, each.term}]

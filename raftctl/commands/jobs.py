@@ -9,13 +9,13 @@ from typing import Any
 import click
 
 from raftctl import formats, table
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_jobs
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs import claims
 from raftctl.jobs.losses import Losses
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column, Row
 from raftd.workloads import clocks
 from raftd.workloads.jobs import SUCCESS, Run, is_overdue
@@ -42,7 +42,7 @@ _DEFAULT_COUNT = 20
     help="Show the last N runs of NAME (default: 20).",
 )
 @pass_session
-def jobs(session: Session, name: str | None, count: int | None) -> None:
+def jobs(session: CommandSession, name: str | None, count: int | None) -> None:
     """Show the status and run history of cluster-wide jobs.
 
     Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME.

@@ -9,14 +9,14 @@ from typing import Any
 
 import click
 
-from raftctl import encoding, ttl
+from raftctl import arguments, encoding, json_fields, ttl
+from raftctl.call_errors import checked_reply
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure, checked_reply
-from raftctl.keys import pages
+from raftctl.failure import Failure
 from raftctl.listing import show
 from raftctl.options import Group, exactly_one, pass_session
-from raftctl.session import Session
 from raftctl.text import document
 from raftd.client.protocol import KV
 
@@ -107,7 +107,7 @@ def kv() -> None:
 @_base64
 @pass_session
 def put(
-    session: Session,
+    session: CommandSession,
     key: str,
     value: str | None,
     file: str | None,
@@ -142,7 +142,7 @@ def put(
 
 
 def _write(
-    session: Session, held: tuple[str, int] | None, parameters: dict[str, Any]
+    session: CommandSession, held: tuple[str, int] | None, parameters: dict[str, Any]
 ) -> dict[str, Any]:
     """Write the key and return a Put response. With `held`, use a transaction that checks it."""
     if held is None:
@@ -150,7 +150,7 @@ def _write(
     lock, token = held
     put = {"put" if name == "key" else name: value for name, value in parameters.items()}
     timeout = {"timeout_ms": put.pop("timeout_ms")}
-    name = encoding.wire(encoding.argument(lock, "LOCK", base64=False))
+    name = encoding.wire(arguments.argument(lock, "LOCK", base64=False))
     is_new = {"txn": {"compare": [{"key": put["put"], "absent": True}]}}
     txn = {"compare": [{"key": name, "held": token}], "then": [is_new, put]}
     answer = session.call(f"{KV}.Txn", txn | timeout, changes=True)
@@ -176,7 +176,7 @@ def _write(
 @_base64
 @pass_session
 def get(
-    session: Session, key: str, revision: int | None, stale: bool, raw: bool, base64: bool
+    session: CommandSession, key: str, revision: int | None, stale: bool, raw: bool, base64: bool
 ) -> None:
     """Print the value of KEY.
 
@@ -191,7 +191,7 @@ def get(
     item = session.call(f"{KV}.Get", parameters)["item"]
     printer = session.printer
     if session.json:
-        printer.json(encoding.item_json(item, base64=base64))
+        printer.json(json_fields.item_json(item, base64=base64))
     elif base64:
         printer.lines([encoding.wire(encoding.from_wire(item["value"]))])
     elif raw or not printer.terminal:
@@ -210,7 +210,7 @@ def get(
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @_base64
 @pass_session
-def delete(session: Session, key: str, prefix: bool, base64: bool) -> None:
+def delete(session: CommandSession, key: str, prefix: bool, base64: bool) -> None:
     """Delete KEY, or all keys with a prefix.
 
     It is not an error if the key does not exist. To preview which keys --prefix would delete, run
@@ -220,14 +220,14 @@ def delete(session: Session, key: str, prefix: bool, base64: bool) -> None:
     deleted, the command exits with status 9.
     """
     if prefix:
-        _delete_all(session, encoding.argument(key, "KEY", base64=base64))
+        _delete_all(session, arguments.argument(key, "KEY", base64=base64))
         return
     answer = session.call(f"{KV}.Delete", _parameters(session, key, base64), changes=True)
     existed = answer["deleted"] > 0
     changed(session, answer["revision"], existed, "deleted" if existed else "did not exist")
 
 
-def _delete_all(session: Session, prefix: bytes) -> None:
+def _delete_all(session: CommandSession, prefix: bytes) -> None:
     if not prefix:
         raise click.UsageError("An empty KEY with --prefix would remove all keys.")
     from raftd.client.deleting import Steps  # noqa: PLC0415 - the typed calls take long to load
@@ -266,7 +266,7 @@ def _delete_all(session: Session, prefix: bytes) -> None:
 @_base64
 @pass_session
 def range_(
-    session: Session,
+    session: CommandSession,
     prefix: str,
     limit: int | None,
     keys_only: bool,
@@ -282,24 +282,26 @@ def range_(
 
     More than 1000 keys are read in several requests, all at the same revision.
     """
-    start = encoding.argument(prefix, "PREFIX", base64=base64)
+    start = arguments.argument(prefix, "PREFIX", base64=base64)
+    from raftctl.keys import pages  # noqa: PLC0415 - the typed calls take long to load
+
     found = pages(session, start, limit, {"stale": stale} | _at(revision))
     show(session, found, keys_only=keys_only, base64=base64)
 
 
-def _parameters(session: Session, key: str, base64: bool) -> dict[str, Any]:
+def _parameters(session: CommandSession, key: str, base64: bool) -> dict[str, Any]:
     return {
-        "key": encoding.wire(encoding.argument(key, "KEY", base64=base64)),
+        "key": encoding.wire(arguments.argument(key, "KEY", base64=base64)),
         "timeout_ms": session.timeout_ms,
     }
 
 
 def new_value(value: str | None, file: str | None, base64: bool) -> dict[str, str]:
-    return {"value": encoding.wire(encoding.value(value, file, base64=base64))}
+    return {"value": encoding.wire(arguments.value(value, file, base64=base64))}
 
 
 def changed(
-    session: Session,
+    session: CommandSession,
     revision: int,
     existed: bool,
     outcome: str,

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding
+from raftctl import arguments, encoding
+from raftctl.command_session import CommandSession
 from raftctl.commands.kv import changed, new_value
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, exactly_one, pass_session
-from raftctl.session import Session
 from raftctl.text import cut, readable
 from raftd.client.protocol import KV
 
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def cas(
-    session: Session,
+    session: CommandSession,
     key: str,
     value: str | None,
     expect: str | None,
@@ -60,10 +60,10 @@ def cas(
     """
     exactly_one(expect=expect, expect_revision=expect_revision, absent=absent)
     exactly_one(VALUE=value, file=file, delete=delete)
-    name = encoding.wire(encoding.argument(key, "KEY", base64=base64))
+    name = encoding.wire(arguments.argument(key, "KEY", base64=base64))
     compare: dict[str, Any] = {"key": name, "modified": expect_revision or 0}
     if expect is not None:
-        wanted = encoding.argument(expect, "--expect", base64=base64)
+        wanted = arguments.argument(expect, "--expect", base64=base64)
         compare = {"key": name, "value": encoding.wire(wanted)}
     change = {"delete": name} if delete else {"put": name, **new_value(value, file, base64)}
     parameters = {

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding, formats, table
+from raftctl import arguments, encoding, formats, json_fields, keys, table
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure, checked_reply
+from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.printer import Printer
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean, columns, cut, readable
 from raftd.client.protocol import KV
@@ -54,7 +53,7 @@ _HEADS = (
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def history(
-    session: Session, key: str, prefix: bool, patch: bool, count: int | None, base64: bool
+    session: CommandSession, key: str, prefix: bool, patch: bool, count: int | None, base64: bool
 ) -> None:
     """Show the change history of KEY, newest first.
 
@@ -65,11 +64,13 @@ def history(
     limits.history_days, or up to limits.history_bytes; see raftd.toml(5). Exits with status 5 if no
     change of KEY is recorded.
     """
-    name = encoding.argument(key, "KEY", base64=base64)
+    name = arguments.argument(key, "KEY", base64=base64)
     prefix = prefix or name.endswith(b"/")
     parameters = {"key": encoding.wire(name), "prefix": prefix}
     shown = 0
-    for events in pages(session, parameters, _DEFAULT_COUNT if count is None else count):
+    for events in keys.history_pages(
+        session, parameters, _DEFAULT_COUNT if count is None else count
+    ):
         before = [_replaced(session, event) if patch else None for event in events]
         if session.json:
             for event, item in zip(events, before, strict=True):
@@ -101,14 +102,14 @@ def history(
 )
 @click.option("--base64", is_flag=True, help="Read KEY as base64.")
 @pass_session
-def revert(session: Session, key: str, revision: int, base64: bool) -> None:
+def revert(session: CommandSession, key: str, revision: int, base64: bool) -> None:
     """Restore an earlier value of KEY.
 
     The value is written as a new change, so the history is preserved. The command changes nothing
     and exits with status 8 if the key is modified concurrently, or with status 5 if the key did not
     exist as of REVISION.
     """
-    name = encoding.wire(encoding.argument(key, "KEY", base64=base64))
+    name = encoding.wire(arguments.argument(key, "KEY", base64=base64))
     old = _find(session, name, revision)
     if old is None:
         raise Failure(f"the key did not exist after revision {revision}", ExitCode.NOT_FOUND)
@@ -134,7 +135,7 @@ def revert(session: Session, key: str, revision: int, base64: bool) -> None:
     _reverted(session, answer["revision"], changed=True)
 
 
-def _reverted(session: Session, revision: int, *, changed: bool) -> None:
+def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:
     if session.json:
         session.printer.json({"revision": revision, "changed": changed})
     else:
@@ -142,21 +143,7 @@ def _reverted(session: Session, revision: int, *, changed: bool) -> None:
         session.printer.lines([f"revision {revision} ({outcome})"])
 
 
-def pages(session: Session, parameters: dict[str, Any], count: int) -> Iterator[list[Event]]:
-    """Yield the newest `count` changes, one page at a time."""
-    from raftd.client.paging import Past  # noqa: PLC0415 - the typed calls take long to load
-
-    key = encoding.from_wire(parameters["key"])
-    past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
-    while (call := past.next_call()) is not None:
-        reply = session.call(call.method, parameters | call.within(session.seconds))
-        with checked_reply():
-            events = past.take(call.answer(reply))
-        if events:
-            yield reply["events"][: len(events)]
-
-
-def _find(session: Session, key: str, revision: int | None = None) -> Item | None:
+def _find(session: CommandSession, key: str, revision: int | None = None) -> Item | None:
     """Return the current item, or the item as of `revision`. Return None if it does not exist."""
     asked: dict[str, Any] = {"prefix": key, "limit": 1, "timeout_ms": session.timeout_ms}
     if revision is not None:
@@ -165,7 +152,7 @@ def _find(session: Session, key: str, revision: int | None = None) -> Item | Non
     return items[0] if items and items[0]["key"] == key else None
 
 
-def _replaced(session: Session, event: Event) -> Item | None:
+def _replaced(session: CommandSession, event: Event) -> Item | None:
     """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
     if event["version"] == 1:
         return None
@@ -197,8 +184,8 @@ def _change_in_words(event: Event) -> str:
 def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) -> dict[str, Any]:
     value = _value(event)
     found: dict[str, Any] = {
-        **encoding.fields("key", encoding.from_wire(event["key"]), base64=base64),
-        **({} if value is None else encoding.fields("value", value, base64=base64)),
+        **json_fields.fields("key", encoding.from_wire(event["key"]), base64=base64),
+        **({} if value is None else json_fields.fields("value", value, base64=base64)),
         "change": _change(event),
     }
     for name in ("revision", "created", "version", "lease", "uid", "client", "node", "time_ms"):
@@ -206,7 +193,7 @@ def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) ->
             found[name] = event.get(name)
     if patch and before is not None:
         old = encoding.from_wire(before["value"])
-        found |= encoding.fields("before", old, base64=base64)
+        found |= json_fields.fields("before", old, base64=base64)
     return found
 
 

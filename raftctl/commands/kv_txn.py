@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding, txn_file
+from raftctl import arguments, encoding, json_fields, txn_file
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.listing import show
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import cut, readable
 from raftd.client.protocol import KV
 
@@ -68,7 +68,7 @@ def _keys(flag: str, text: str, metavar: str = "KEY") -> Callable[[Any], Any]:
 @_keys("--else-delete", "Delete KEY if a comparison is false.")
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
-def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> None:
+def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any) -> None:
     """Compare, write and read keys in one atomic transaction.
 
     The transaction is applied completely, at a single revision, or not at all. Specify the
@@ -105,7 +105,7 @@ def txn(session: Session, /, file: str | None, base64: bool, **given: Any) -> No
 
 def _from_options(given: dict[str, Any], *, base64: bool) -> dict[str, list[Any]]:
     def wire(word: str, name: str) -> str:
-        return encoding.wire(encoding.argument(word, name, base64=base64))
+        return encoding.wire(arguments.argument(word, name, base64=base64))
 
     def operations(start: str) -> list[Any]:
         gets = [{"get": wire(key, "KEY")} for key in given[f"{start}get"]]
@@ -164,7 +164,7 @@ def _in_words(compare: dict[str, Any]) -> str:
     return f"the {name} of {key} is not {'' if sign == '=' else sign + ' '}{operand}"
 
 
-def _show(session: Session, answer: dict[str, Any], *, base64: bool) -> None:
+def _show(session: CommandSession, answer: dict[str, Any], *, base64: bool) -> None:
     """Print the revision of the transaction and the keys that it read."""
     session.printer.lines([f"revision {answer['revision']}"])
     items = list(_items(answer))
@@ -182,7 +182,7 @@ def _as_json(answer: dict[str, Any], *, base64: bool) -> dict[str, Any]:
     lost = answer.get("results_lost")
     results = []
     for result in answer["results"]:
-        items = [encoding.item_json(item, base64=base64) for item in result["items"]]
+        items = [json_fields.item_json(item, base64=base64) for item in result["items"]]
         found = {"items": items, "more": result["more"], "deleted": result["deleted"]}
         if result.get("txn"):
             found["txn"] = _as_json(result["txn"], base64=base64)

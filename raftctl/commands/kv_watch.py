@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from raftctl import discovery, encoding, failure, formats
+from raftctl import arguments, call_errors, discovery, encoding, formats, json_fields
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_keys
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import clean, readable
 from raftd.client import calls, errors
 from raftd.client.sync import Client
@@ -42,7 +42,7 @@ from raftd.errors import CallFailed
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def watch(
-    session: Session,
+    session: CommandSession,
     key: str,
     command: tuple[str, ...],
     prefix: bool,
@@ -64,7 +64,7 @@ def watch(
     and no key remains, COMMAND runs once with "trimmed". If COMMAND fails, the watch exits with the
     same status. A key that contains a zero byte is skipped with a warning.
     """
-    name = encoding.argument(key, "KEY", base64=base64)
+    name = arguments.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
     client = Client(discovery.find(session.node, session.socket), timeout=session.seconds)
     try:
@@ -84,7 +84,7 @@ def watch(
     except KeyboardInterrupt:
         return  # the normal way to stop a watch
     except errors.NoAnswer as error:
-        raise failure.of_no_answer(error, changes=False) from error
+        raise call_errors.of_no_answer(error, changes=False) from error
     except CallFailed as error:
         raise Failure(str(error)) from error
 
@@ -131,9 +131,9 @@ def _line(change: Change, event: Event, *, base64: bool) -> str:
 
 
 def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
-    value = {} if event.value is None else encoding.fields("value", event.value, base64=base64)
+    value = {} if event.value is None else json_fields.fields("value", event.value, base64=base64)
     found = {
-        **encoding.fields("key", _bytes(event), base64=base64),
+        **json_fields.fields("key", _bytes(event), base64=base64),
         **value,
         "change": _change(change, event),
         "revision": event.revision,

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import click
 
 from raftctl import status_view
-from raftctl.commands.status import fetch
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_members
 from raftctl.exit_codes import ExitCode
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftctl.text import clean
 from raftd.client.protocol import NODE
 
@@ -33,12 +33,12 @@ raftctl leader transfer node2     to node2
 @click.pass_context
 def leader(ctx: click.Context) -> int | None:
     """Show the leader, or transfer leadership."""
-    return _show(ctx.ensure_object(Session)) if ctx.invoked_subcommand is None else None
+    return _show(ctx.ensure_object(CommandSession)) if ctx.invoked_subcommand is None else None
 
 
 @leader.command(examples="raftctl leader")
 @pass_session
-def show(session: Session) -> int:
+def show(session: CommandSession) -> int:
     """Show the leader, its term, and when it was elected.
 
     Exits with status 4 if this node does not know of a leader.
@@ -46,8 +46,8 @@ def show(session: Session) -> int:
     return _show(session)
 
 
-def _show(session: Session) -> int:
-    answer = fetch(session)
+def _show(session: CommandSession) -> int:
+    answer = fetch_status(session)
     name = answer.get("leader")
     if session.json:
         since = answer.get("leader_since_ms")
@@ -63,7 +63,7 @@ def _show(session: Session) -> int:
 @leader.command(examples=_TRANSFERS)
 @click.argument("name", required=False, shell_complete=complete_members)
 @pass_session
-def transfer(session: Session, name: str | None) -> None:
+def transfer(session: CommandSession, name: str | None) -> None:
     """Transfer leadership to another member.
 
     The new leader is NAME. Without NAME, the current leader chooses the most suitable voter. The

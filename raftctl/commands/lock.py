@@ -8,12 +8,13 @@ import sys
 
 import click
 
-from raftctl import child, discovery, failure, margins, ttl
+from raftctl import call_errors, discovery, margins, ttl
+from raftctl.command_session import CommandSession
+from raftctl.commands.lock_child import run_locked
 from raftctl.completion import complete_files, complete_locks
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import WrapperCommand, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.calls import Wish
@@ -60,7 +61,7 @@ Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
 )
 @pass_session
 def lock(
-    session: Session, name: str, command: tuple[str, ...], holders: int, wait: int | None
+    session: CommandSession, name: str, command: tuple[str, ...], holders: int, wait: int | None
 ) -> int:
     """Run COMMAND while holding the distributed lock NAME.
 
@@ -101,9 +102,9 @@ def lock(
         )
         raise Failure(sentence, ExitCode.NO_QUORUM) from error
     except CallFailed as error:
-        raise failure.of_call_failed(error) from error
+        raise call_errors.of_call_failed(error) from error
     try:
-        status = child.run_locked(held, files, command)
+        status = run_locked(held, files, command)
     except Failure:
         run(held.aclose())
         raise

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl import encoding, formats, table
+from raftctl import arguments, encoding, formats, json_fields, table
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_locks
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import readable
 from raftd.client.protocol import LEASES
@@ -48,7 +48,7 @@ def locks(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(Session)
+    session = ctx.ensure_object(CommandSession)
     claims = sorted(_claims(session), key=lambda each: encoding.from_wire(each["lock"]))
     printer = session.printer
     if session.json:
@@ -67,7 +67,7 @@ def locks(ctx: click.Context) -> None:
 @click.argument("name", shell_complete=complete_locks)
 @click.argument("token", type=click.IntRange(min=1))
 @pass_session
-def check(session: Session, name: str, token: int) -> None:
+def check(session: CommandSession, name: str, token: int) -> None:
     """Check that the lock NAME is still held with TOKEN.
 
     Exits with status 8 if the lock is held with another token, and with status 5 if it is not held.
@@ -96,7 +96,7 @@ def check(session: Session, name: str, token: int) -> None:
     help="Break the lock only if it is held with this token.",
 )
 @pass_session
-def break_(session: Session, name: str, reason: str, token: int | None) -> None:
+def break_(session: CommandSession, name: str, reason: str, token: int | None) -> None:
     """Force the holder of the lock NAME to release it.
 
     If the holder is `raftctl lock`, it stops its command, and releases the lock when the command
@@ -120,15 +120,15 @@ def break_(session: Session, name: str, reason: str, token: int | None) -> None:
             session.printer.lines([f"{who} must release the lock within 16 s"])
 
 
-def _claims(session: Session, **parameters: str) -> list[Claim]:
+def _claims(session: CommandSession, **parameters: str) -> list[Claim]:
     asked = {**parameters, "timeout_ms": session.timeout_ms}
     found: list[Claim] = session.call(f"{LEASES}.Locks", asked)["claims"]
     return found
 
 
-def _holders(session: Session, name: str) -> list[Claim]:
+def _holders(session: CommandSession, name: str) -> list[Claim]:
     """Return the claims that hold the lock. Raises Failure if it is not held."""
-    claims = _claims(session, lock=encoding.wire(encoding.argument(name, "NAME", base64=False)))
+    claims = _claims(session, lock=encoding.wire(arguments.argument(name, "NAME", base64=False)))
     if not claims:
         sentence = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
         raise Failure(sentence, ExitCode.NOT_FOUND)
@@ -152,13 +152,13 @@ def _row(claim: Claim) -> list[str]:
 def _as_json(claim: Claim) -> dict[str, Any]:
     """Return a claim as JSON. A waiter has no token yet."""
     found = {
-        **encoding.fields("lock", encoding.from_wire(claim["lock"]), base64=False),
+        **json_fields.fields("lock", encoding.from_wire(claim["lock"]), base64=False),
         "token": None if claim["before"] else claim["token"],
         "before": claim["before"],
         "node": claim["node"],
         "uid": claim["uid"],
         "client": claim.get("client"),
-        **encoding.fields("process", encoding.from_wire(claim["process"]), base64=False),
+        **json_fields.fields("process", encoding.from_wire(claim["process"]), base64=False),
         "since_ms": claim["since_ms"],
         "lease": claim["lease"],
         "closed": claim.get("closed"),

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Protocol
 import click
 
 from raftctl import encoding, log_view
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.live_log import LiveLog
 from raftctl.log_view import EntryLines
 from raftctl.options import Group, pass_session
 from raftctl.printer import Printer
-from raftctl.session import Session
 from raftd.client.protocol import NODE
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def log() -> None:
 @click.option("--all", "everything", is_flag=True, help="Include entries of kind check.")
 @pass_session
 def tail(
-    session: Session, lines: int | None, follow: bool, first: int | None, everything: bool
+    session: CommandSession, lines: int | None, follow: bool, first: int | None, everything: bool
 ) -> int:
     """Show the most recent log entries, oldest first.
 
@@ -94,7 +94,7 @@ def tail(
     "--full", is_flag=True, help=f"Show the whole payload, not only the first {_SHOWN_BYTES} bytes."
 )
 @pass_session
-def show(session: Session, index: int, full: bool) -> None:
+def show(session: CommandSession, index: int, full: bool) -> None:
     """Show the details of one log entry.
 
     Prints all fields of the entry, and its payload as text or as a hex dump. Exits with status 5 if
@@ -118,7 +118,7 @@ def show(session: Session, index: int, full: bool) -> None:
 
 @log.command()
 @pass_session
-def info(session: Session) -> None:
+def info(session: CommandSession) -> None:
     """Show the index range and the files of this node's log.
 
     A file's ENTRIES and TERMS do not include entries that were replaced later.
@@ -173,7 +173,7 @@ class _UnderHead:
         self._below.show(entries)
 
 
-def _sink(session: Session, *, redraw: bool) -> _Sink:
+def _sink(session: CommandSession, *, redraw: bool) -> _Sink:
     printer = session.printer
     if session.json:
         return _JsonLines(printer)
@@ -184,7 +184,7 @@ def _sink(session: Session, *, redraw: bool) -> _Sink:
 
 
 def _follow(
-    session: Session, sink: _Sink, lines: int | None, first: int | None, hidden: set[str]
+    session: CommandSession, sink: _Sink, lines: int | None, first: int | None, hidden: set[str]
 ) -> None:
     held = _held(session)
     if first is not None:
@@ -207,7 +207,7 @@ def _follow(
         raise Failure(f"{failure}; {again}", failure.code) from failure
 
 
-def _held(session: Session) -> LogInfo:
+def _held(session: CommandSession) -> LogInfo:
     found: LogInfo = session.call(f"{NODE}.GetLogInfo")["info"]
     return found
 
@@ -220,7 +220,7 @@ def _demand_held(info: LogInfo, index: int, last: int | None) -> None:
 
 
 def _pages(
-    session: Session, lines: int | None, first: int | None, hidden: set[str]
+    session: CommandSession, lines: int | None, first: int | None, hidden: set[str]
 ) -> Iterator[list[Entry]]:
     """Yield the requested entries, at most _PAGE at a time."""
     held = _held(session)
@@ -240,7 +240,7 @@ def _pages(
         lines = None if lines is None else lines - len(shown)
 
 
-def _start(session: Session, held: LogInfo, count: int, hidden: set[str]) -> int:
+def _start(session: CommandSession, held: LogInfo, count: int, hidden: set[str]) -> int:
     """Return the index at which the last `count` visible entries start, or the log's first one."""
     start = held["last_index"] + 1
     size = min(_PAGE, 2 * count + 8)  # usually enough to need only one call
@@ -254,7 +254,7 @@ def _start(session: Session, held: LogInfo, count: int, hidden: set[str]) -> int
     return start
 
 
-def _read(session: Session, first: int, last: int) -> list[Entry]:
+def _read(session: CommandSession, first: int, last: int) -> list[Entry]:
     parameters = {"first": first, "count": last - first + 1}
     entries: list[Entry] = session.call(f"{NODE}.ReadLog", parameters)["entries"]
     return entries

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftctl import change_view, pem_file, status_view, table
+from raftctl.command_session import CommandSession
 from raftctl.commands import members_keys, members_units
-from raftctl.commands.status import fetch
 from raftctl.completion import complete_members
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftctl.table import Cell, Column
 from raftctl.text import clean
 from raftd import pem
@@ -45,18 +45,18 @@ def members(ctx: click.Context) -> None:
     time. You can run these commands on any node.
     """
     if ctx.invoked_subcommand is None:
-        _show(ctx.ensure_object(Session))
+        _show(ctx.ensure_object(CommandSession))
 
 
 @members.command("list", examples=_LIST)
 @pass_session
-def list_members(session: Session) -> None:
+def list_members(session: CommandSession) -> None:
     """List the members with address, role and last contact."""
     _show(session)
 
 
-def _show(session: Session) -> None:
-    status = fetch(session)
+def _show(session: CommandSession) -> None:
+    status = fetch_status(session)
     found = sorted(status["members"], key=lambda member: member["name"])
     if session.json:
         session.printer.json({"members": found})
@@ -97,7 +97,7 @@ def _changes(command: F) -> F:
 )
 @_changes
 @pass_session
-def add(session: Session, /, name: str, address: str, voter: bool, **options: bool) -> None:
+def add(session: CommandSession, /, name: str, address: str, voter: bool, **options: bool) -> None:
     """Add a new member at ADDRESS.
 
     If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
@@ -120,7 +120,7 @@ def add(session: Session, /, name: str, address: str, voter: bool, **options: bo
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def promote(session: Session, /, name: str, **options: bool) -> None:
+def promote(session: CommandSession, /, name: str, **options: bool) -> None:
     """Promote a learner to a voter once it has caught up."""
     _change(session, "promote", name, "{name} becomes a voter when it has caught up", **options)
 
@@ -129,7 +129,7 @@ def promote(session: Session, /, name: str, **options: bool) -> None:
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def demote(session: Session, /, name: str, **options: bool) -> None:
+def demote(session: CommandSession, /, name: str, **options: bool) -> None:
     """Demote a voter to a learner.
 
     The member continues to replicate all data, but no longer votes.
@@ -141,7 +141,7 @@ def demote(session: Session, /, name: str, **options: bool) -> None:
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def remove(session: Session, /, name: str, **options: bool) -> None:
+def remove(session: CommandSession, /, name: str, **options: bool) -> None:
     """Remove a member from the cluster.
 
     The member can be running or down. If it is the leader, it transfers leadership. If the members
@@ -163,7 +163,7 @@ def remove(session: Session, /, name: str, **options: bool) -> None:
 @click.argument("address")
 @_changes
 @pass_session
-def replace(session: Session, /, old: str, new: str, address: str, **options: bool) -> None:
+def replace(session: CommandSession, /, old: str, new: str, address: str, **options: bool) -> None:
     """Replace the member OLD with NEW at ADDRESS.
 
     If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
@@ -185,7 +185,7 @@ def replace(session: Session, /, old: str, new: str, address: str, **options: bo
 @click.argument("address")
 @_changes
 @pass_session
-def set_address(session: Session, /, name: str, address: str, **options: bool) -> None:
+def set_address(session: CommandSession, /, name: str, address: str, **options: bool) -> None:
     """Change the address of a member.
 
     ADDRESS is tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and
@@ -201,7 +201,7 @@ def set_address(session: Session, /, name: str, address: str, **options: bool) -
 @members.command(examples="raftctl members revoke /etc/raftd/tls/crl.pem")
 @click.argument("file", type=click.Path())
 @pass_session
-def revoke(session: Session, /, file: str) -> None:
+def revoke(session: CommandSession, /, file: str) -> None:
     """Distribute a certificate revocation list to all nodes.
 
     FILE is the crl.pem that `raftd certificates --revoke NAME` creates. Revoke a host's certificate
@@ -234,7 +234,7 @@ def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, d
     return "InviteMember", {"name": name, **given}
 
 
-def _change(session: Session, action: str, name: str, done: str, **parameters: Any) -> None:
+def _change(session: CommandSession, action: str, name: str, done: str, **parameters: Any) -> None:
     method, given = _request(action, name, parameters)
 
     def call(**more: bool) -> dict[str, Any]:
@@ -276,7 +276,7 @@ def _would_succeed(trial: Change, *, force: bool) -> bool:
     return not trial.get("refused") or (force and trial["forcible"])
 
 
-def _lines(session: Session, change: Change, notes: list[str], done: str) -> list[str]:
+def _lines(session: CommandSession, change: Change, notes: list[str], done: str) -> list[str]:
     lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
     if change.get("index") is not None:
         return [*lines, clean(done)]

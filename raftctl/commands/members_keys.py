@@ -6,9 +6,9 @@ import sys
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_members
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd.client.protocol import NODE
 
@@ -16,7 +16,7 @@ from raftd.client.protocol import NODE
 @click.command(cls=Command, examples="raftctl members token node4 | ssh root@host4 raftd join")
 @click.argument("name", shell_complete=complete_members)
 @pass_session
-def token(session: Session, /, name: str) -> None:
+def token(session: CommandSession, /, name: str) -> None:
     """Print a new join token for `raftd join`.
 
     The previous token for NAME is revoked.
@@ -36,7 +36,7 @@ def token(session: Session, /, name: str) -> None:
     say_token(session, name, answer["token"])
 
 
-def say_token(session: Session, name: str, text: str) -> None:
+def say_token(session: CommandSession, name: str, text: str) -> None:
     """Print the token to standard output, for pipes, and the instructions to standard error."""
     how = f"within an hour, run `raftd join` on the host of {name} and paste this token:"
     print(clean(how), file=sys.stderr)
@@ -45,7 +45,7 @@ def say_token(session: Session, name: str, text: str) -> None:
 
 @click.command(cls=Command, examples="raftctl members renew")
 @pass_session
-def renew(session: Session) -> None:
+def renew(session: CommandSession) -> None:
     """Rotate the keys and certificates of all members now.
 
     Members also rotate their keys automatically once a year. Rotation takes a few seconds, and the
@@ -56,7 +56,7 @@ def renew(session: Session) -> None:
 
 @click.command("own-keys", cls=Command, examples="raftctl members own-keys")
 @pass_session
-def own_keys(session: Session) -> None:
+def own_keys(session: CommandSession) -> None:
     """Migrate from a CA to automatically rotated member keys.
 
     Each member generates its own key, and certificates issued by the CA are no longer accepted.
@@ -69,7 +69,7 @@ def own_keys(session: Session) -> None:
     _renew(session, first=True)
 
 
-def _renew(session: Session, *, first: bool) -> None:
+def _renew(session: CommandSession, *, first: bool) -> None:
     parameters = {"first": first, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RenewKeys", parameters, changes=True)
     if session.json:

@@ -10,11 +10,10 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
-from raftctl.commands.status import fetch
 from raftctl.elect import survey
 from raftctl.elect.survey import Survey
 from raftctl.failure import Failure
-from raftctl.session import Session
+from raftctl.session import Session, fetch_status
 from raftctl.text import clean
 from raftd.client import calls
 from raftd.client.values import Put, Txn
@@ -40,7 +39,7 @@ def move_away(session: Session, node: str, units: Holders) -> Holders:
     """Try to move these services off the node, and return their holders afterwards."""
     end = time.monotonic() + (session.timeout or PATIENCE_S)
     try:
-        members = fetch(session)["members"]
+        members = fetch_status(session)["members"]
         answering = {each["name"] for each in members if each["reachable"]}
         moving = _ask(session, node, answering) if node in answering else []
         while moving:

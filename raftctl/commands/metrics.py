@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client.protocol import NODE
 
 _PEER_TIMEOUT_MS = 1000
@@ -21,7 +21,7 @@ raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
 """
 
 
-def fetch(session: Session) -> dict[str, Any]:
+def fetch(session: CommandSession) -> dict[str, Any]:
     """Return the node's response to GetMetrics, which contains `metrics` and `status`."""
     timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
     return session.call(f"{NODE}.GetMetrics", {"timeout_ms": timeout_ms})
@@ -34,7 +34,7 @@ def fetch(session: Session) -> dict[str, Any]:
     help="Write the metrics to this file atomically, and make it world-readable.",
 )
 @pass_session
-def metrics(session: Session, file: Path | None) -> None:
+def metrics(session: CommandSession, file: Path | None) -> None:
     """Print this node's metrics in the Prometheus text format.
 
     These are the same metrics as at /metrics, but they do not require an HTTP port. Use --file to

@@ -13,13 +13,13 @@ from pathlib import Path
 import click
 
 from raftctl import discovery, formats, ttl
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_files, complete_jobs, complete_services
 from raftctl.elect.unit import full_name
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.jobs.claims import Job
 from raftctl.options import WrapperCommand, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.keys import JOBS
@@ -85,7 +85,7 @@ class _Once(WrapperCommand):
 )
 @pass_session
 def once(
-    session: Session,
+    session: CommandSession,
     name: str | None,
     command: tuple[str, ...],
     every: int | None,
@@ -202,7 +202,7 @@ def _result() -> str:
     return f"signal {status}" if result in {"signal", "core-dump"} else result
 
 
-def _install(session: Session, unit: str, name: str, every: int, retries: int) -> None:
+def _install(session: CommandSession, unit: str, name: str, every: int, retries: int) -> None:
     from raftctl.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
@@ -221,7 +221,7 @@ def _install(session: Session, unit: str, name: str, every: int, retries: int) -
         session.printer.lines([f"{path}  written", rule, "Do the same on the other hosts."])
 
 
-def _uninstall(session: Session, unit: str) -> None:
+def _uninstall(session: CommandSession, unit: str) -> None:
     from raftctl.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
     path = drop_in.uninstall(unit)

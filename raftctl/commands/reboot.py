@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from raftctl import ttl
+from raftctl.command_session import CommandSession
 from raftctl.commands.drain import drain, undrain
-from raftctl.commands.status import fetch
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, ReaderGone
 from raftctl.options import Command
@@ -20,7 +20,7 @@ from raftctl.reboot import turns, window
 from raftctl.reboot.steps import Postponed, Steps
 from raftctl.reboot.this_host import TIMER, RebootHost
 from raftctl.reboot.window import Window
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftctl.text import clean
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ def reboot(
     /etc/raftd/healthy.d succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the
     other hosts, and `raftctl status` reports the problem.
     """
-    session = ctx.ensure_object(Session)
+    session = ctx.ensure_object(CommandSession)
     if shows:
         _show(session)
         return
@@ -115,7 +115,7 @@ def _why_not(host: RebootHost, hours: Window | None) -> str | None:
     return None
 
 
-def say_event(session: Session, event: str, sentence: str) -> None:
+def say_event(session: CommandSession, event: str, sentence: str) -> None:
     if session.json:
         session.printer.json({"event": event, "message": sentence})
     elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
@@ -148,9 +148,9 @@ def wait_for_turn(
         host.sleep(pause_s)
 
 
-def _show(session: Session) -> None:
+def _show(session: CommandSession) -> None:
     turn = turns.read(session, stale=True)
-    status: Status = fetch(session)  # type: ignore[assignment]
+    status: Status = fetch_status(session)  # type: ignore[assignment]
     if session.json:
         found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
         session.printer.json({"turn": found})

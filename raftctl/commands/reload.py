@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client.protocol import NODE
 
 
 @click.command(cls=Command, examples="raftctl --node node1 reload")
 @pass_session
-def reload(session: Session) -> None:
+def reload(session: CommandSession) -> None:
     """Reload the node's log levels and certificates.
 
     The log levels are read from the node's configuration file. All other settings require a

@@ -5,14 +5,14 @@ from __future__ import annotations
 import click
 
 from raftctl import formats
+from raftctl.command_session import CommandSession
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client.protocol import SNAPSHOTS
 
 
 @click.command(cls=Command, examples="raftctl --node node2 reseed")
 @pass_session
-def reseed(session: Session) -> None:
+def reseed(session: CommandSession) -> None:
     """Resynchronize a diverged node from the leader.
 
     Use this command if a node reports that its state has diverged from the cluster's. The node

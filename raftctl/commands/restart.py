@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 
 from raftctl import discovery, ttl
+from raftctl.command_session import CommandSession
 from raftctl.commands.reboot import say_event, wait_for_turn
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.reboot.restart import restart_node
 from raftctl.reboot.this_host import RebootHost
-from raftctl.session import Session
 from raftd.client import discovery as sockets
 
 
@@ -28,7 +28,7 @@ from raftd.client import discovery as sockets
     help="Wait at most this long for other hosts, such as 2min.",
 )
 @pass_session
-def restart(session: Session, wait: int | None) -> None:
+def restart(session: CommandSession, wait: int | None) -> None:
     """Restart the local node safely, as part of a rolling restart.
 
     The command waits until no other node is restarting or rebooting, so you can run it on all hosts
@@ -51,7 +51,7 @@ def restart(session: Session, wait: int | None) -> None:
         raise Failure(f"refused: {reason}", ExitCode.REFUSED)
 
 
-def _unit(session: Session) -> str:
+def _unit(session: CommandSession) -> str:
     """Return the systemd unit of the node. Raises Failure."""
     socket = Path(discovery.find(session.node, session.socket)).resolve()
     if socket.parent.parent != Path(sockets.SYSTEM_DIRECTORY).resolve():

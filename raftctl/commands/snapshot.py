@@ -11,9 +11,9 @@ from typing import Any
 import click
 
 from raftctl import download, formats, table
+from raftctl.command_session import CommandSession
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftctl.text import clean
 from raftd.client.errors import CallError
@@ -44,7 +44,7 @@ def snapshot() -> None:
 
 @snapshot.command(examples="raftctl snapshot take")
 @pass_session
-def take(session: Session) -> None:
+def take(session: CommandSession) -> None:
     """Take a snapshot on this node now.
 
     The node also takes a snapshot automatically whenever its log has grown enough. Taking a
@@ -58,7 +58,7 @@ def take(session: Session) -> None:
     session.printer.lines([f"snapshot up to entry {answer['last_included_index']}, {size}"])
 
 
-def _take(session: Session, wait_s: float) -> tuple[dict[str, Any], str | None]:
+def _take(session: CommandSession, wait_s: float) -> tuple[dict[str, Any], str | None]:
     """Take a snapshot. Returns its description, and why it may be stale (None if it is current)."""
     session.timeout = session.timeout or 3600.0
     wait = {"timeout_ms": max(1, int(min(wait_s, session.timeout / 2) * 1000))}
@@ -83,7 +83,7 @@ def _take(session: Session, wait_s: float) -> tuple[dict[str, Any], str | None]:
 
 @snapshot.command("list", examples="raftctl snapshot list")
 @pass_session
-def list_snapshots(session: Session) -> None:
+def list_snapshots(session: CommandSession) -> None:
     """List the snapshots stored on this node."""
     found = session.call(f"{SNAPSHOTS}.List")["snapshots"]
     if session.json:
@@ -112,7 +112,7 @@ def list_snapshots(session: Session) -> None:
     "--newest", is_flag=True, help="Save the most recent existing snapshot, which may be stale."
 )
 @pass_session
-def save(session: Session, file: Path, newest: bool) -> None:
+def save(session: CommandSession, file: Path, newest: bool) -> None:
     """Save a backup of the cluster's current state to FILE.
 
     The backup contains every write that was acknowledged before this command started. If the node
@@ -146,7 +146,7 @@ def save(session: Session, file: Path, newest: bool) -> None:
 @snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @pass_session
-def inspect(session: Session, file: Path) -> None:
+def inspect(session: CommandSession, file: Path) -> None:
     """Verify the integrity of the backup FILE, and describe it.
 
     The command checks the entire file, and does not require a running node. Exits with status 1 if
@@ -181,7 +181,7 @@ def inspect(session: Session, file: Path) -> None:
 )
 @pass_session
 def restore(
-    session: Session,
+    session: CommandSession,
     file: Path,
     config: str | None,
     members: str | None,

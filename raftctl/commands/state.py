@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl import download, encoding, formats
+from raftctl import arguments, download, encoding, formats
+from raftctl.command_session import CommandSession
 from raftctl.failure import Failure
 from raftctl.listing import show
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 
 if TYPE_CHECKING:
     from raftctl.answers import Item
@@ -45,7 +45,7 @@ raftctl state --at 1041 --save /tmp/then   a point-in-time backup
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def state(
-    session: Session, prefix: str, at: int, file: Path | None, keys_only: bool, base64: bool
+    session: CommandSession, prefix: str, at: int, file: Path | None, keys_only: bool, base64: bool
 ) -> None:
     """Show or back up the keys as of a past log entry.
 
@@ -63,7 +63,7 @@ def state(
             [f"saved the state up to entry {at} to {file}, {formats.size(about.size)}"]
         )
         return
-    start = encoding.argument(prefix, "PREFIX", base64=base64)
+    start = arguments.argument(prefix, "PREFIX", base64=base64)
     with tempfile.TemporaryDirectory(prefix="raftctl-") as directory:
         path = Path(directory) / "state"
         download.fetch(session, path, at)

@@ -3,37 +3,27 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from raftctl import check, status_view
+from raftctl.command_session import CommandSession
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
 from raftctl.reboot import turns
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftctl.text import clean
-from raftd.client.protocol import NODE
 
 if TYPE_CHECKING:
     from raftctl.answers import Status
 
-_PEER_TIMEOUT_MS = 1000
-"""How long the node waits for the other members. A member that takes longer counts as down."""
 _EXAMPLES = """
 raftctl status
 raftctl status --check      one line, for Nagios, Icinga or Checkmk
 raftctl status -o json | jq -r '.must_not_stop[]'
 """
-
-
-def fetch(session: Session) -> dict[str, Any]:
-    """Return the cluster status exactly as the node reports it."""
-    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": timeout_ms})["status"]
-    assert isinstance(status, dict)
-    return status
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
@@ -44,7 +34,7 @@ def fetch(session: Session) -> dict[str, Any]:
     help="Act as a monitoring plugin: print one line, and set the exit status.",
 )
 @pass_session
-def status(session: Session, checks: bool) -> int:
+def status(session: CommandSession, checks: bool) -> int:
     """Show the health of the cluster and its members.
 
     \b
@@ -75,7 +65,7 @@ def status(session: Session, checks: bool) -> int:
     now_ms = time.time_ns() // 1_000_000
     if checks:
         return _check(session, now_ms)
-    answer = turns.warn(session, fetch(session), now_ms)
+    answer = turns.warn(session, fetch_status(session), now_ms)
     printer = session.printer
     if session.json:
         printer.json(answer)
@@ -85,9 +75,9 @@ def status(session: Session, checks: bool) -> int:
     return ExitCode.OK if answer["writable"] else ExitCode.NO_QUORUM
 
 
-def _check(session: Session, now_ms: int) -> int:
+def _check(session: CommandSession, now_ms: int) -> int:
     try:
-        state, sentence = check.judge(turns.warn(session, fetch(session), now_ms))  # type: ignore[arg-type]
+        state, sentence = check.judge(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
     except Failure as failure:
         state, sentence = check.of_failure(failure)
     except (LookupError, TypeError):

@@ -9,10 +9,10 @@ from itertools import islice
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.commands.metrics import fetch
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.top.trends import Rates, Reading, between
 from raftd import quantities
 
@@ -45,7 +45,7 @@ def _interval(text: str) -> float:
     "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then exit."
 )
 @pass_session
-def top(session: Session, interval: float, count: int | None) -> None:
+def top(session: CommandSession, interval: float, count: int | None) -> None:
     """Show a live dashboard of the cluster.
 
     The dashboard shows members, load, latency, services and findings. Rates and latencies are
@@ -73,7 +73,9 @@ def top(session: Session, interval: float, count: int | None) -> None:
             display.printed(printer, frames)
 
 
-def _frames(session: Session, old: Reading, interval: float) -> Iterator[tuple[Reading, Rates]]:
+def _frames(
+    session: CommandSession, old: Reading, interval: float
+) -> Iterator[tuple[Reading, Rates]]:
     while True:
         time.sleep(interval)
         new = Reading(fetch(session))
@@ -81,7 +83,7 @@ def _frames(session: Session, old: Reading, interval: float) -> Iterator[tuple[R
         old = new
 
 
-def _readings(session: Session, first: Reading) -> Iterator[Reading | Failure]:
+def _readings(session: CommandSession, first: Reading) -> Iterator[Reading | Failure]:
     yield first
     while True:
         try:

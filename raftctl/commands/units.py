@@ -9,6 +9,7 @@ import click
 
 from raftctl import encoding, table, text
 from raftctl import formats as words
+from raftctl.command_session import CommandSession
 from raftctl.commands import units_prefer
 from raftctl.commands.units_forget import forget
 from raftctl.commands.units_hold import hold, resume
@@ -21,7 +22,6 @@ from raftctl.elect.unit import service_for
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Group, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftd.client.protocol import KV, NODE
 from raftd.workloads.keys import MOVES
@@ -53,7 +53,7 @@ def units(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(Session)
+    session = ctx.ensure_object(CommandSession)
     found = Survey(session)
     failed = _failed_agents(session)
     names = sorted({*found.units, *failed})
@@ -79,7 +79,7 @@ units.add_command(reset_failed)
 units.add_command(forget)
 
 
-def _failed_agents(session: Session) -> dict[str, str]:
+def _failed_agents(session: CommandSession) -> dict[str, str]:
     """Return a sentence for each unit with a failed agent. Such an agent is in no queue."""
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})["status"]
     found = [each for each in status.get("findings", ()) if each["code"] == "agent-failed"]
@@ -145,7 +145,7 @@ def _as_json(name: str, found: Survey) -> dict[str, Any]:
 @click.argument("unit", shell_complete=complete_units)
 @click.argument("member", metavar="NODE", shell_complete=complete_members)
 @pass_session
-def move(session: Session, unit: str, member: str) -> None:
+def move(session: CommandSession, unit: str, member: str) -> None:
     """Move UNIT to NODE (planned switchover).
 
     The current holder stops UNIT before NODE starts it. The command waits until UNIT is running on
@@ -176,7 +176,7 @@ def move(session: Session, unit: str, member: str) -> None:
         session.printer.lines(map(text.clean, lines))
 
 
-def _check(session: Session, found: Survey, name: str, node: str) -> None:
+def _check(session: CommandSession, found: Survey, name: str, node: str) -> None:
     """Raise Failure if the service cannot move to `node`."""
     _check_movable(found, name)
     candidate = next((each for each in found.units[name] if each.node == node), None)
@@ -212,7 +212,7 @@ def _check_movable(found: Survey, name: str) -> None:
         )
 
 
-def _wait(session: Session, name: str, before: str, node: str) -> None:
+def _wait(session: CommandSession, name: str, before: str, node: str) -> None:
     """Wait until `node` runs the service. Raises Failure if the switchover fails."""
 
     def runs(found: Survey) -> bool | None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 
 from raftctl import text
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_recorded_units
 from raftctl.elect import survey
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client import calls
 from raftd.client.values import Delete, Txn
 from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES
@@ -21,7 +21,7 @@ from raftd.workloads.services import agent_of
 @click.command(cls=Command, examples="raftctl units forget nginx")
 @click.argument("unit", shell_complete=complete_recorded_units)
 @pass_session
-def forget(session: Session, unit: str) -> None:
+def forget(session: CommandSession, unit: str) -> None:
     """Delete the records of a decommissioned service.
 
     Use this command so that a retired UNIT is no longer reported as down. First disable and stop

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import click
 
 from raftctl import text
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_units
 from raftctl.elect import survey
 from raftctl.elect.unit import service_for
@@ -18,7 +19,6 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.workloads import services
@@ -34,7 +34,7 @@ _TTL_S = 60
 @click.command(cls=Command, examples="raftctl units hold postgresql")
 @click.argument("unit", shell_complete=complete_units)
 @pass_session
-def hold(session: Session, unit: str) -> None:
+def hold(session: CommandSession, unit: str) -> None:
     """Put UNIT into maintenance mode, which disables failover.
 
     Until you run `raftctl units resume`, raftd does not start, stop or move UNIT. No other host
@@ -70,7 +70,7 @@ def hold(session: Session, unit: str) -> None:
     help="Do not wait for confirmation from a failed host. Power that host off first.",
 )
 @pass_session
-def resume(session: Session, unit: str, force: bool) -> None:
+def resume(session: CommandSession, unit: str, force: bool) -> None:
     """End maintenance mode for UNIT, and re-enable failover.
 
     The change takes effect when the host that holds UNIT confirms it. If UNIT is stopped on that
@@ -100,11 +100,11 @@ def resume(session: Session, unit: str, force: bool) -> None:
     _print(session, name, node, sentence, held=False)
 
 
-def _holder(session: Session, name: str) -> str:
+def _holder(session: CommandSession, name: str) -> str:
     return survey.queue_of(name, survey.units(session))[0].node
 
 
-def _ask(session: Session, name: str) -> Hold:
+def _ask(session: CommandSession, name: str) -> Hold:
     node = _holder(session, name)
     asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
     if _replace(session, name, None, asked):
@@ -112,18 +112,18 @@ def _ask(session: Session, name: str) -> Hold:
     return _read(session, name) or asked  # another administrator was faster
 
 
-def _begin_resuming(session: Session, name: str, found: Hold) -> bool:
+def _begin_resuming(session: CommandSession, name: str, found: Hold) -> bool:
     if found.step == ASKED:
         return _replace(session, name, found, None)
     return _replace(session, name, found, found._replace(step=RESUMING))
 
 
-def _ends(session: Session, name: str, lease: int) -> bool:
+def _ends(session: CommandSession, name: str, lease: int) -> bool:
     last = _wait(session, name, lambda now: now.lease != lease)
     return last is None or last.lease != lease
 
 
-def _read(session: Session, name: str) -> Hold | None:
+def _read(session: CommandSession, name: str) -> Hold | None:
     if (value := below(session, HOLDS).get(name)) is None:
         return None
     found = services.decode(Hold(), value)
@@ -132,14 +132,14 @@ def _read(session: Session, name: str) -> Hold | None:
     return found
 
 
-def _replace(session: Session, name: str, old: Hold | None, new: Hold | None) -> bool:
+def _replace(session: CommandSession, name: str, old: Hold | None, new: Hold | None) -> bool:
     key = f"{HOLDS}{name}"
     same = Compare(key, absent=True) if old is None else Compare(key, value=services.encode(old))
     change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
     return survey.do(session, calls.txn(Txn([same], [change]))).succeeded
 
 
-def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
+def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
     """Poll the hold until `is_done`, its deletion or the timeout, and return its last value."""
     end = time.monotonic() + (session.timeout or CONFIRM_S)
     while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
@@ -147,7 +147,7 @@ def _wait(session: Session, name: str, is_done: Callable[[Hold], bool]) -> Hold 
     return found
 
 
-def _print(session: Session, name: str, node: str, sentence: str, *, held: bool) -> None:
+def _print(session: CommandSession, name: str, node: str, sentence: str, *, held: bool) -> None:
     if session.json:
         session.printer.json({"unit": name, "node": node, "held": held})
     else:

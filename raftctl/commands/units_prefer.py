@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from raftctl import services, text, ttl
-from raftctl.commands.status import fetch
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_members, complete_units
 from raftctl.elect import survey
 from raftctl.elect.survey import Survey, do
@@ -18,7 +18,7 @@ from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.formats import duration
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
+from raftctl.session import fetch_status
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.workloads import preferences
@@ -46,7 +46,7 @@ raftctl units prefer nginx --none
 @click.option("--none", is_flag=True, help="Remove the preference.")
 @pass_session
 def prefer(
-    session: Session, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
+    session: CommandSession, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
 ) -> None:
     """Set the preferred hosts of UNIT, and configure failback.
 
@@ -82,7 +82,7 @@ def prefer(
     session.printer.lines(map(text.clean, lines))
 
 
-def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
+def _check(session: CommandSession, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
     """Raise Failure if the service or one of the nodes is unknown.
 
     A unit that is installed on this host is accepted before it is elected, so that the preference
@@ -91,7 +91,7 @@ def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -
     if name not in found.units and services.state(name, "LoadState") != "loaded":
         sentence = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(sentence, ExitCode.NOT_FOUND)
-    members = {each["name"] for each in fetch(session)["members"]}
+    members = {each["name"] for each in fetch_status(session)["members"]}
     if strangers := [each for each in nodes if each not in members]:
         sentence = (
             f'member "{strangers[0]}" does not exist: run `raftctl members` to list the members'
@@ -99,7 +99,7 @@ def _check(session: Session, found: Survey, name: str, nodes: tuple[str, ...]) -
         raise Failure(sentence, ExitCode.NOT_FOUND)
 
 
-def suspend_return(session: Session, name: str, preference: Preference) -> None:
+def suspend_return(session: CommandSession, name: str, preference: Preference) -> None:
     """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
     key = f"{PREFERENCES}{name}"
     put = Put(key, preferences.encode(preference._replace(suspended=True)))

@@ -5,12 +5,12 @@ from __future__ import annotations
 import click
 
 from raftctl import text
+from raftctl.command_session import CommandSession
 from raftctl.completion import complete_members, complete_units
 from raftctl.elect import survey
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftd.client import calls
 from raftd.client.values import Compare, Put, Txn
 from raftd.workloads.keys import place_of
@@ -27,7 +27,7 @@ raftctl units reset-failed nginx node2    only on node2
 @click.argument("unit", shell_complete=complete_units)
 @click.argument("member", metavar="[NODE]", required=False, shell_complete=complete_members)
 @pass_session
-def reset_failed(session: Session, unit: str, member: str | None) -> None:
+def reset_failed(session: CommandSession, unit: str, member: str | None) -> None:
     """Make standbys on which UNIT has failed eligible again.
 
     Run this after you have repaired a broken standby. The command itself neither starts nor stops
@@ -49,7 +49,7 @@ def reset_failed(session: Session, unit: str, member: str | None) -> None:
         session.printer.lines(map(text.clean, lines or [f"no failure of {name} was reset"]))
 
 
-def _reset(session: Session, unit: str, host: Candidate) -> bool:
+def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
     """Overwrite the host's queue entry, and return whether it was still unchanged.
 
     The other agents use the entry regardless of their release. The host's own agent treats the new

@@ -9,6 +9,7 @@ import click
 
 from raftctl import formats as words
 from raftctl import table, text
+from raftctl.command_session import CommandSession
 from raftctl.commands import units_prefer
 from raftctl.completion import complete_units
 from raftctl.elect import settings, survey
@@ -21,7 +22,6 @@ from raftctl.elect.unit_set import Graph
 from raftctl.failure import Failure
 from raftctl.keys import below
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.table import Cell, Column
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES
@@ -34,7 +34,7 @@ _HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
 @click.command(cls=Command, examples="raftctl units show nginx")
 @click.argument("unit", shell_complete=complete_units)
 @pass_session
-def show(session: Session, unit: str) -> None:
+def show(session: CommandSession, unit: str) -> None:
     """Show UNIT's settings and the units that fail over with it.
 
     The units that fail over together form a set. The set and its settings are read from this host's

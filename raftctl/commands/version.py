@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
+from raftctl.command_session import CommandSession
 from raftctl.failure import Failure
 from raftctl.options import Command, pass_session
-from raftctl.session import Session
 from raftctl.text import clean
 from raftd import __version__
 from raftd.client.protocol import NODE
@@ -14,7 +14,7 @@ from raftd.client.protocol import NODE
 
 @click.command(cls=Command)
 @pass_session
-def version(session: Session) -> None:
+def version(session: CommandSession) -> None:
     """Show the versions of raftctl and of the daemon.
 
     If the daemon is not running, the command prints only the version of raftctl, and exits with

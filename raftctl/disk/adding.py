@@ -19,7 +19,8 @@ from raftctl.disk import directory, drbd
 from raftctl.disk.copy import Copy
 from raftctl.disk.devices import ID_PREFIX, check_blank_device, check_device
 from raftctl.disk.drbd import HEADER, Drbd, run
-from raftctl.disk.store import Store, survey
+from raftctl.disk.store import Store
+from raftctl.disk.survey import survey
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, refuse
 from raftctl.plain_files import text_of

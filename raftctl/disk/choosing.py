@@ -14,7 +14,8 @@ from raftctl.disk import copy as copies
 from raftctl.disk import directory, release
 from raftctl.disk.copy import Copy
 from raftctl.disk.drbd import Drbd, run
-from raftctl.disk.store import Store, survey
+from raftctl.disk.store import Store
+from raftctl.disk.survey import survey
 from raftctl.elect.files import Files
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, refuse

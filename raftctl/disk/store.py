@@ -1,4 +1,4 @@
-"""`Store` reads and writes the record of one disk, and `survey` reads those of all disks.
+"""`Store` reads and writes the record of one disk.
 
 Writes stall while a handler starts, so this module does not load the typed client library.
 """
@@ -12,12 +12,11 @@ from raftctl.disk.copy import Copy
 from raftctl.encoding import from_wire, wire
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure, refuse
-from raftctl.keys import below
 from raftctl.session import Session
 from raftd.client.protocol import KV, NODE
 from raftd.workloads import disks
 from raftd.workloads.disk_rules import Rule
-from raftd.workloads.disks import Disk, Record
+from raftd.workloads.disks import Record
 from raftd.workloads.keys import DISKS, REPLICAS
 
 _TIMEOUT_S = 3.0
@@ -98,11 +97,3 @@ class Store:
 
     def report_key(self, node: str) -> str:
         return wire(f"{REPLICAS}{self.name}/{node}".encode())
-
-
-def survey(session: Session) -> tuple[dict[str, Disk], dict[str, Any]]:
-    """Return all disks, and the cluster's status. Raises Failure."""
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
-    responding = [each["name"] for each in status["members"] if each["reachable"]]
-    found = disks.decode_all(below(session, DISKS), below(session, REPLICAS))
-    return {n: each.seen_by(status["cluster_id"], responding) for n, each in found.items()}, status

@@ -27,13 +27,8 @@ _TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
 """This variable passes `Tenure.token` to the successor in a reload."""
 
 
-def main() -> int:
+def main(unit: str) -> int:
     """Run `raftctl elect UNIT`, and return the exit status."""
-    unit = sys.argv[2]
-    if unit.startswith("-") or os.geteuid() != 0 or "RUNTIME_DIRECTORY" not in os.environ:
-        from raftctl import cli  # noqa: PLC0415
-
-        return cli.main()
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     try:
         run_agent(elected_name(unit), None, None)

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftctl import encoding
-from raftctl.commands.kv_history import pages
+from raftctl.keys import history_pages
 from raftctl.session import Session
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
@@ -88,7 +88,7 @@ def failures(session: Session, unit: str, since: int) -> dict[str, str]:
 
 def history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:
     parameters = {"key": encoding.wire(key.encode()), "prefix": prefix, "stale": True}
-    for page in pages(session, parameters, _ALL):
+    for page in history_pages(session, parameters, _ALL):
         yield from page
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from raftctl.commands.status import fetch
 from raftctl.elect.files import Files
 from raftctl.elect.survey import do, leases
 from raftctl.exit_codes import ExitCode
@@ -17,7 +16,7 @@ from raftctl.failure import Failure
 from raftctl.reboot import turns
 from raftctl.reboot.steps import Postponed, danger, problem, wait_until_none
 from raftctl.reboot.this_host import RebootHost
-from raftctl.session import Session
+from raftctl.session import Session, fetch_status
 from raftd.client import calls
 from raftd.workloads.reboots import NO_BOOT, Turn
 
@@ -57,7 +56,7 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
 def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     """Return the name of the node and the lease of its turn."""
     before = turns.read(session)
-    status: Status = fetch(session)  # type: ignore[assignment]
+    status: Status = fetch_status(session)  # type: ignore[assignment]
     if before is not None and turns.is_in_use(before, status):
         raise Postponed(turns.describe(before, status))
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))

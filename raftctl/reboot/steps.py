@@ -11,13 +11,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from raftctl import findings
-from raftctl.commands.status import fetch
 from raftctl.elect.survey import why_needed
 from raftctl.exit_codes import ExitCode
 from raftctl.failure import Failure
 from raftctl.reboot import turns, work
 from raftctl.reboot.this_host import CHECKS, RebootHost
-from raftctl.session import Session
+from raftctl.session import Session, fetch_status
 from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
@@ -142,7 +141,7 @@ class Steps:
         turns.give_back(self._session, turn)
 
     def _status(self) -> Status:
-        return fetch(self._session)  # type: ignore[return-value]
+        return fetch_status(self._session)  # type: ignore[return-value]
 
     def _now_ms(self, status: Status) -> int:
         return turns.agreed_ms(status, int(self._host.time() * 1000))
@@ -154,7 +153,7 @@ def wait_until_none(
     """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
     end = host.monotonic() + session.seconds
     while True:
-        status: Status = fetch(session)  # type: ignore[assignment]
+        status: Status = fetch_status(session)  # type: ignore[assignment]
         if (reason := find(status)) is None:
             return status
         if host.monotonic() >= end:

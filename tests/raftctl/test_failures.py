@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from raftctl import exit_codes, failure, slips
+from raftctl import call_errors, exit_codes, slips
 from raftd import __version__
 from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.canned import base64
@@ -175,7 +175,7 @@ def test_each_error_of_the_daemon_has_a_sentence_and_an_exit_code(
 
 
 def test_every_error_of_the_interfaces_has_a_sentence() -> None:
-    told = set(failure._SENTENCES)
+    told = set(call_errors._SENTENCES)
     for name in INTERFACES[1:]:
         errors = re.findall(r"^error (\w+)", interface_text(name), re.MULTILINE)
         assert {f"{name}.{error}" for error in errors} <= told
