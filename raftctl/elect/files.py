@@ -52,6 +52,8 @@ _NEEDS_A_PATH = re.compile(
 _PROGRAMS = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
 _MAC = re.compile(r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}")
 _INVOCATION = "invocation:"
+_INSTALLED_NS = os.stat(__file__).st_ctime_ns
+"""When this version was installed. It is read once, because an upgrade may remove the file."""
 
 
 class Memory(NamedTuple):
@@ -227,8 +229,7 @@ class Files(FenceFiles):
 
         An agent that started after this version was installed is omitted, because it is about to
         register. At boot, that applies to all agents."""
-        installed_ns = os.stat(__file__).st_ctime_ns
-        agents = [e for e in self.started() if _is_agent(e) and self._start_ns(e) < installed_ns]
+        agents = [e for e in self.started() if _is_agent(e) and self._start_ns(e) < _INSTALLED_NS]
         names = {each: elected_by(each) for each in agents}
         known = {f"{self._name}.agent", *names_in(self._run)}
         return sorted(agent for agent, name in names.items() if f"{name}.agent" not in known)
@@ -293,8 +294,7 @@ class Files(FenceFiles):
 
     def runs_earlier_release(self) -> bool:
         """Return whether a unit of the set has been running since before this version."""
-        installed_ns = os.stat(__file__).st_ctime_ns
-        return any(0 < self._start_ns(each.name) < installed_ns for each in self.members())
+        return any(0 < self._start_ns(each.name) < _INSTALLED_NS for each in self.members())
 
     def _start_ns(self, unit: str) -> int:
         with suppress(OSError):
