@@ -19,9 +19,9 @@ from pathlib import Path
 import click
 
 from raftctl import cli as raftctl_cli
-from raftctl import exit_codes
 from raftd import __version__, exit_status
 from raftd import cli as raftd_cli
+from raftd.ha.base import exit_codes
 from raftd.journal import events as journal
 
 HERE = Path(__file__).parent

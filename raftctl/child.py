@@ -16,8 +16,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
 
-from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
 
 _PASSED_ON = {
     *(signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM),

@@ -9,43 +9,43 @@ from collections.abc import Sequence
 
 import click
 
-from raftctl import exit_codes
-from raftctl.command_session import CommandSession
-from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure, ReaderGone
-from raftctl.options import Group
-from raftctl.text import clean
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Group
 from raftd import __version__
+from raftd.ha.base import exit_codes
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure, ReaderGone
+from raftd.ha.base.text import clean
 
 _COMMANDS = {
-    "status": "raftctl.commands.status:status",
-    "doctor": "raftctl.commands.doctor:doctor",
-    "top": "raftctl.commands.top:top",
-    "metrics": "raftctl.commands.metrics:metrics",
-    "members": "raftctl.commands.members:members",
-    "clients": "raftctl.commands.clients:clients",
-    "leader": "raftctl.commands.leader:leader",
-    "explain": "raftctl.commands.explain:explain",
-    "events": "raftctl.commands.events:events",
-    "drain": "raftctl.commands.drain:drain",
-    "undrain": "raftctl.commands.drain:undrain",
-    "reboot": "raftctl.commands.reboot:reboot",
-    "restart": "raftctl.commands.restart:restart",
-    "kv": "raftctl.commands.kv:kv",
-    "lock": "raftctl.commands.lock:lock",
-    "locks": "raftctl.commands.locks:locks",
-    "once": "raftctl.commands.once:once",
-    "jobs": "raftctl.commands.jobs:jobs",
-    "units": "raftctl.commands.units:units",
-    "disks": "raftctl.commands.disks:disks",
-    "elect": "raftctl.commands.elect:elect",
-    "log": "raftctl.commands.log:log",
-    "snapshot": "raftctl.commands.snapshot:snapshot",
-    "state": "raftctl.commands.state:state",
-    "reseed": "raftctl.commands.reseed:reseed",
-    "init": "raftctl.commands.init:init",
-    "reload": "raftctl.commands.reload:reload",
-    "version": "raftctl.commands.version:version",
+    "status": "raftctl.commands.monitoring.status:status",
+    "doctor": "raftctl.commands.monitoring.doctor:doctor",
+    "top": "raftctl.commands.monitoring.top:top",
+    "metrics": "raftctl.commands.monitoring.metrics:metrics",
+    "members": "raftctl.commands.cluster.members:members",
+    "clients": "raftctl.commands.cluster.clients:clients",
+    "leader": "raftctl.commands.cluster.leader:leader",
+    "explain": "raftctl.commands.monitoring.explain:explain",
+    "events": "raftctl.commands.monitoring.events:events",
+    "drain": "raftctl.commands.ha.drain:drain",
+    "undrain": "raftctl.commands.ha.drain:undrain",
+    "reboot": "raftctl.commands.ha.reboot:reboot",
+    "restart": "raftctl.commands.ha.restart:restart",
+    "kv": "raftctl.commands.store.kv:kv",
+    "lock": "raftctl.commands.store.lock:lock",
+    "locks": "raftctl.commands.store.locks:locks",
+    "once": "raftctl.commands.ha.once:once",
+    "jobs": "raftctl.commands.ha.jobs:jobs",
+    "units": "raftctl.commands.ha.units:units",
+    "disks": "raftctl.commands.ha.disks:disks",
+    "elect": "raftctl.commands.ha.elect:elect",
+    "log": "raftctl.commands.store.log:log",
+    "snapshot": "raftctl.commands.store.snapshot:snapshot",
+    "state": "raftctl.commands.store.state:state",
+    "reseed": "raftctl.commands.cluster.reseed:reseed",
+    "init": "raftctl.commands.cluster.init:init",
+    "reload": "raftctl.commands.cluster.reload:reload",
+    "version": "raftctl.commands.cluster.version:version",
 }
 _EXAMPLES = """
 raftctl status                    show cluster health and fault tolerance
@@ -152,7 +152,7 @@ def _told(error: Exception) -> int:
 def _usage(error: click.UsageError) -> int:
     sentence = error.format_message()
     if isinstance(error, click.NoSuchOption):
-        from raftctl import slips  # noqa: PLC0415 - rarely needed
+        from raftctl.parsing import slips  # noqa: PLC0415 - rarely needed
 
         sentence = slips.no_option(error.option_name, error.possibilities or ())
     code = _fail(sentence, ExitCode(error.exit_code))

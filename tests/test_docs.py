@@ -22,8 +22,8 @@ import click
 import pytest
 
 from raftctl.cli import root as raftctl
-from raftctl.exit_codes import ExitCode
 from raftd.cli import cli as raftd
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.workloads import keys
 from tests.in_memory import in_memory
 from tests.stalls.meter import METER

@@ -13,11 +13,11 @@ import click
 import pytest
 
 from raftctl.cli import root as raftctl
-from raftctl.elect import settings as unit_settings
-from raftctl.exit_codes import MEANINGS
 from raftd.cli import cli as raftd
 from raftd.config.settings import LIMITS, SETTINGS
 from raftd.exit_status import ExitStatus
+from raftd.ha.base.exit_codes import MEANINGS
+from raftd.ha.local import settings as unit_settings
 from raftd.journal.events import MESSAGE_IDS
 from raftd.varlink.protocol import INTERFACES, SERVICE
 

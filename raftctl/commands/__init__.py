@@ -1,1 +1,1 @@
-"""The commands of raftctl, one module for each command group. Modules are imported on demand."""
+"""The commands of raftctl, in the groups of `raftctl --help`. Each is imported on demand."""

@@ -6,10 +6,10 @@ import os
 import pytest
 import trio
 
-from raftctl.jobs import losses
 from raftd.api.access import DAEMON, Caller
 from raftd.api.api import Api
 from raftd.errors import NotPermitted
+from raftd.ha.jobs import losses
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import keys, reboots
 from raftd.workloads.keys import SERVICES

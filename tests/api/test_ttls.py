@@ -4,10 +4,10 @@ import re
 
 import pytest
 
-from raftctl.margins import Margins
 from raftd.api import ttls
 from raftd.api.access import Caller
 from raftd.errors import Invalid
+from raftd.ha.base.margins import Margins
 from tests.api.test_leases import CALM, USER, leases_of
 from tests.node.cluster import running
 

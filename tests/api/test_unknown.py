@@ -4,7 +4,7 @@ import msgspec
 import pytest
 import trio
 
-from raftctl import check
+from raftctl.diagnosis import check
 from raftd.api.access import DAEMON
 from raftd.api.api import Api
 from raftd.workloads import keys, services

@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from raftctl.fence.device import TIMEOUT_S
-from raftctl.fence.keeper import GRACE_S, TURN_S
+from raftd.ha.fence.device import TIMEOUT_S
+from raftd.ha.fence.keeper import GRACE_S, TURN_S
 from tests.fence.guest import BOOT_S
 from tests.system.waiting import wait_until
 

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from raftctl.fence.device import TIMEOUT_S
+from raftd.ha.fence.device import TIMEOUT_S
 from tests.package.machine import Machine
 
 MINUTES = float(os.environ.get("FENCE_MINUTES", "2"))

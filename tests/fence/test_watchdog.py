@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from raftctl.fence.device import TIMEOUT_S
+from raftd.ha.fence.device import TIMEOUT_S
 from tests.fence.guest import BOOT_S
 from tests.package.hosts import ADDRESSES
 

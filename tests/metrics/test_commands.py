@@ -43,7 +43,7 @@ def test_the_command_prints_what_the_port_serves(tmp_path):
 
 @pytest.mark.smoke
 def test_nothing_else_loads_the_libraries():
-    code = "import sys, raftd.daemon.daemon, raftctl.commands.top; print(*sys.modules)"
+    code = "import sys, raftd.daemon.daemon, raftctl.commands.monitoring.top; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, cwd=REPOSITORY)
     assert not {"rich", "prometheus_client", "h11"} & set(loaded.split())
 

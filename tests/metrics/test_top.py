@@ -6,11 +6,11 @@ import math
 import pytest
 from rich.console import Console
 
-from raftctl import findings
-from raftctl.text import columns
-from raftctl.top import view
-from raftctl.top.trends import Rates, Reading, between, quantile
+from raftctl.diagnosis.top import view
+from raftctl.diagnosis.top.trends import Rates, Reading, between, quantile
 from raftd.api.metrics.families import Samples
+from raftd.ha.base.text import columns
+from raftd.ha.cluster import findings
 from raftd.node.timings import Histogram
 
 NAME = "[/red]:smile:\x1b[2J" + "長" * 60

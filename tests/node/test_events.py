@@ -6,8 +6,8 @@ import msgspec
 import pytest
 import trio
 
-from raftctl.explain.leaders import changes
-from raftctl.explain.records import Records
+from raftctl.diagnosis.explain.leaders import changes
+from raftctl.diagnosis.explain.records import Records
 from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import FILE_BYTES, SLOT_BYTES, EventFile
 from raftd.node.events.recorder import MAX_REPEATS

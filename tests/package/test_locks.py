@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
+from raftd.ha.base.exit_codes import ExitCode
 from tests.package.hosts import Hosts
 from tests.system.waiting import wait_until
 

@@ -78,7 +78,7 @@ def surroundings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     runtime = tmp_path / "run"
     runtime.mkdir(mode=0o700)
     monkeypatch.setattr(discovery, "SYSTEM_DIRECTORY", str(tmp_path / "system"))
-    monkeypatch.setattr("raftctl.stopped_node.SYSTEM_DIRECTORY", tmp_path / "etc")
+    monkeypatch.setattr("raftctl.diagnosis.stopped_node.SYSTEM_DIRECTORY", tmp_path / "etc")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
     (tmp_path / "bin").mkdir()

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.disk import choosing, directory, drbd, release
-from raftctl.disk import copy as copies
-from raftctl.elect import files
-from raftctl.encoding import from_wire
-from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
-from raftctl.session import Session
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster.encoding import from_wire
+from raftd.ha.cluster.session import Session
+from raftd.ha.disk import choosing, directory, drbd, release
+from raftd.ha.disk import copy as copies
+from raftd.ha.local import files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
 from raftd.workloads.disk_rules import View
@@ -139,7 +139,7 @@ def host(tmp_path):
         patch.setattr(directory, "owners", lambda _: ())
         patch.setattr(choosing, "CONNECT_S", 0)
         clock = SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep)
-        patch.setattr("raftctl.disk.main.time", clock)
+        patch.setattr("raftd.ha.disk.main.time", clock)
         patch.setattr("os.fsync", lambda _: None)
         patch.setattr("os.geteuid", lambda: 0)
         patch.setattr("syslog.syslog", lambda *_: None)

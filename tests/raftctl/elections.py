@@ -20,14 +20,15 @@ import pytest
 import trio
 import trio.testing
 
-from raftctl.address.deadline import LEAD_TICKS
-from raftctl.elect import crashes, fitness
-from raftctl.elect.agent import Agent
-from raftctl.elect.election import Election
-from raftctl.elect.queue import Queue
-from raftctl.elect.settings import Settings
-from raftctl.elect.states import State
 from raftd.client import deadline, leases, locks
+from raftd.ha.address.deadline import LEAD_TICKS
+from raftd.ha.agent import fitness
+from raftd.ha.agent.agent import Agent
+from raftd.ha.agent.election import Election
+from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.states import State
+from raftd.ha.local import crashes
+from raftd.ha.local.settings import Settings
 from raftd.state_machine.features import SUPPORTED
 from raftd.workloads.keys import DRAINED
 from tests.raftctl.elections_host import ADDRESS, UNIT, FakeFiles, FakeHost

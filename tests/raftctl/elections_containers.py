@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.elect import foreign
+from raftd.ha.local import foreign
 from tests.raftctl import elections
 from tests.raftctl.elections import UNIT, Machine
 from tests.raftctl.elections_host import FakeCommand, FakeHost, FakeProbe, dawdle

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftctl.elect.crashes import JournalQuery
-from raftctl.elect.files import Files
-from raftctl.elect.host import Command, Host
+from raftd.ha.local.crashes import JournalQuery
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Command, Host
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 """If the unit needs it, systemd starts both."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
-from raftctl.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
-from raftctl.fence.files import WatchdogFiles
-from raftctl.fence.keeper import TURN_S, WatchdogFeeder
+from raftd.ha.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
 from tests.raftctl.elections_host import dawdle
 
 

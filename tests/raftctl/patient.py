@@ -6,9 +6,9 @@ can take longer. The time limit that raftctl tells the daemon stays the same.
 
 import sys
 
-from raftctl import session
 from raftctl.cli import main
 from raftd.client.blocking import BlockingConnection
+from raftd.ha.cluster import session
 
 if __name__ == "__main__":
     session.BlockingConnection = lambda path, _: BlockingConnection(path, 20)

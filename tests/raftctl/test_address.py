@@ -9,18 +9,18 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftctl.address.interface import Place, choose
-from raftctl.address.kernel import Assigned, Kernel, Link
-from raftctl.address.name import Address, parse
-from raftctl.address.neighbours import (
+from raftd.ha.address.interface import Place, choose
+from raftd.ha.address.kernel import Assigned, Kernel, Link
+from raftd.ha.address.name import Address, parse
+from raftd.ha.address.neighbours import (
     Packets,
     arp_owner,
     arp_packets,
     icmp_owner,
     icmp_packets,
 )
-from raftctl.address.problem import CannotHave
-from raftctl.exit_codes import ExitCode
+from raftd.ha.address.problem import CannotHave
+from raftd.ha.base.exit_codes import ExitCode
 
 MAC = bytes.fromhex("020000000001")
 LINK = Link("eth0", is_up=True, mac=MAC)

@@ -7,13 +7,13 @@ import random
 
 import pytest
 
-from raftctl.address import deadline
-from raftctl.address.keeper import AddressMaintainer
-from raftctl.elect.files import Files, Memory
-from raftctl.elect.settings import Settings
-from raftctl.elect.unit_set import SetUnit
-from raftctl.margins import Margins
-from raftctl.plain_files import overwrite
+from raftd.ha.address import deadline
+from raftd.ha.address.keeper import AddressMaintainer
+from raftd.ha.base.margins import Margins
+from raftd.ha.base.plain_files import overwrite
+from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.settings import Settings
+from raftd.ha.systemd.unit_set import SetUnit
 from tests.raftctl.elections import UNIT, Process, make_world
 from tests.raftctl.elections_host import ADDRESS, FakeFiles
 from tests.raftctl.test_address_keeper import PLACE, Host

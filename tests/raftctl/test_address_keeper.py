@@ -7,12 +7,12 @@ from ipaddress import ip_address
 
 import pytest
 
-from raftctl.address.interface import Place
-from raftctl.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, AddressMaintainer
-from raftctl.address.kernel import LIFETIME_S, Kernel, Link
-from raftctl.address.name import Address
-from raftctl.address.neighbours import Neighbours
-from raftctl.address.problem import CannotHave
+from raftd.ha.address.interface import Place
+from raftd.ha.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, AddressMaintainer
+from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
+from raftd.ha.address.name import Address
+from raftd.ha.address.neighbours import Neighbours
+from raftd.ha.address.problem import CannotHave
 
 PLACE = Place(ip_address("192.0.2.10"), 2, 32)
 OWN, OTHER = bytes.fromhex("020000000001"), bytes.fromhex("020000000002")

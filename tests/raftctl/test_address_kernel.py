@@ -8,7 +8,7 @@ import pytest
 pytestmark = pytest.mark.system
 BEGINNING = """
 from ipaddress import ip_address
-from raftctl.address import kernel, main, neighbours
+from raftd.ha.address import kernel, main, neighbours
 host = kernel.Kernel()
 """
 

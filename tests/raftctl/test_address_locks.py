@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftctl.elect import runner
-from raftctl.elect.unit_set import further_locks, is_ip_lock
+from raftd.ha.local import runner
+from raftd.ha.systemd.unit_set import further_locks, is_ip_lock
 from tests.raftctl.elections import make_world
 
 __all__ = ["make_world"]

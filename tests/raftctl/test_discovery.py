@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl import services
 from raftd.client import discovery
+from raftd.ha.systemd import services
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.fake_daemon import FakeDaemon
 

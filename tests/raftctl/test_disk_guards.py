@@ -10,8 +10,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from raftctl.disk import adding, devices, directory
-from raftctl.elect.files import Files
+from raftd.ha.disk import adding, devices, directory
+from raftd.ha.local.files import Files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
 from tests.raftctl.disk_host import ALONE, BOTH, IN_SYNC, KEY, PEER, RECORD, host

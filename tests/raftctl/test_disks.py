@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.disk import choosing, devices, directory
-from raftctl.disk import copy as copies
-from raftctl.disk.main import main
-from raftctl.disk.replica import Replica
-from raftctl.disk.store import Store
-from raftctl.failure import Failure
+from raftd.ha.base.failure import Failure
+from raftd.ha.disk import choosing, devices, directory
+from raftd.ha.disk import copy as copies
+from raftd.ha.disk.main import main
+from raftd.ha.disk.replica import Replica
+from raftd.ha.disk.store import Store
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
 from tests.raftctl.disk_host import (

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from raftctl import findings
+from raftd.ha.cluster import findings
 from tests.raftctl import canned
 from tests.raftctl.fake_daemon import SILENCE
 

@@ -16,10 +16,10 @@ from typing import Any
 
 import pytest
 
-from raftctl.elect import files, settings
-from raftctl.elect.host import Host
-from raftctl.elect.queue import Queue, QueuePlace
-from raftctl.elect.unit import Unit, full_name, read, service_for
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.local import files, settings
+from raftd.ha.local.host import Host
+from raftd.ha.systemd.unit import Unit, full_name, read, service_for
 from raftd.workloads.status import Status
 from tests.client.answers import base64
 from tests.raftctl import canned

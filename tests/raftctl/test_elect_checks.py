@@ -12,12 +12,12 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from raftctl.elect import settings
-from raftctl.elect.check import Check
-from raftctl.elect.host import Host
-from raftctl.elect.settings import CheckSettings, Settings
-from raftctl.failure import Failure
-from raftctl.margins import Margins
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local import settings
+from raftd.ha.local.check import Check
+from raftd.ha.local.host import Host
+from raftd.ha.local.settings import CheckSettings, Settings
 
 TEN, ELEVEN = (f"raftd-address@192.0.2.{each}-24.service" for each in (10, 11))
 

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftctl.elect.clients import clients_in
-from raftctl.elect.foreign import FIRST_LOOK_S, RECHECK_S, Foreign
-from raftctl.elect.processes import stop_commands
-from raftctl.elect.unit import Unit
-from raftctl.elect.unit_set import SetUnit, discover
+from raftd.ha.local.clients import clients_in
+from raftd.ha.local.foreign import FIRST_LOOK_S, RECHECK_S, Foreign
+from raftd.ha.systemd.processes import stop_commands
+from raftd.ha.systemd.unit import Unit
+from raftd.ha.systemd.unit_set import SetUnit, discover
 from tests.raftctl.elections_host import FakeProbe
 from tests.raftctl.test_elect_sets import APP, graph
 

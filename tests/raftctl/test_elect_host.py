@@ -8,11 +8,11 @@ import subprocess
 
 import pytest
 
-from raftctl.elect.files import Files
-from raftctl.elect.processes import users_of
-from raftctl.elect.stop_order import deadlocked
-from raftctl.elect.unit import Unit
-from raftctl.elect.unit_set import Graph
+from raftd.ha.local.files import Files
+from raftd.ha.local.stop_order import deadlocked
+from raftd.ha.systemd.processes import users_of
+from raftd.ha.systemd.unit import Unit
+from raftd.ha.systemd.unit_set import Graph
 
 AGENT = "raftd-elect@app.service"
 

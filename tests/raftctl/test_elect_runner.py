@@ -5,8 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.elect import obstacles, runner
-from raftctl.elect.stopper import Stopper
+from raftd.ha.agent import obstacles
+from raftd.ha.local import runner
+from raftd.ha.local.stopper import Stopper
 from tests.raftctl.elections_host import FakeFiles
 from tests.raftctl.test_elect_sets import APP, BOOT, IP, graph
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.elect.admission import judge
-from raftctl.elect.files import Files, Memory
-from raftctl.elect.unit import Unit, read
-from raftctl.elect.unit_set import (
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.admission import judge
+from raftd.ha.local.files import Files, Memory
+from raftd.ha.systemd.unit import Unit, read
+from raftd.ha.systemd.unit_set import (
     Graph,
     SetUnit,
     comparable,
@@ -16,7 +17,6 @@ from raftctl.elect.unit_set import (
     lock_names,
     mount_users,
 )
-from raftctl.margins import Margins
 
 APP, BOOT = "app.service", "multi-user.target"
 IP = "raftd-address@192.0.2.10-24.service"

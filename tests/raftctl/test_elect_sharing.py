@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.elect import check
-from raftctl.elect.files import Files
-from raftctl.elect.news import REQUESTS_S, News
-from raftctl.elect.turns import MOVE, MOVE_S, RELOAD, Turns
+from raftd.ha.agent.news import REQUESTS_S, News
+from raftd.ha.local import check
+from raftd.ha.local.files import Files
+from raftd.ha.local.turns import MOVE, MOVE_S, RELOAD, Turns
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
 
 

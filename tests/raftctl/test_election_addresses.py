@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.elect.settings import CheckSettings
-from raftctl.margins import ADDRESS_TTL_S, Margins
+from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
+from raftd.ha.local.settings import CheckSettings
 from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftctl.elections import make_world

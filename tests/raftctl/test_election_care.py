@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.elect.settings import CheckSettings, Settings
-from raftctl.failure import Failure
-from raftctl.margins import Margins
 from raftd.errors import EXPIRED
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, SERVICES
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move

@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftctl.elect.admission import judge
-from raftctl.elect.unit_set import discover, further_locks
+from raftd.ha.local.admission import judge
+from raftd.ha.systemd.unit_set import discover, further_locks
 from raftd.workloads.status import Status
 from tests.raftctl.elections import UNIT, make_world
 from tests.raftctl.elections_host import FakeCommand, FakeFiles

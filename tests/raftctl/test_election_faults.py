@@ -8,9 +8,9 @@ from contextlib import suppress
 
 import pytest
 
-from raftctl.elect.states import TRANSITIONS, Event, State
-from raftctl.margins import Margins
 from raftd.errors import CallFailed
+from raftd.ha.agent.states import TRANSITIONS, Event, State
+from raftd.ha.base.margins import Margins
 from raftd.workloads import agents, preferences
 from raftd.workloads.keys import DRAINED, PREFERENCES, report_of
 from raftd.workloads.preferences import Preference

@@ -8,9 +8,9 @@ from itertools import pairwise
 
 import pytest
 
-from raftctl.elect import crashes
-from raftctl.elect.fitness import LONGEST_BACKOFF_S
-from raftctl.elect.settings import CrashLimit
+from raftd.ha.agent.fitness import LONGEST_BACKOFF_S
+from raftd.ha.local import crashes
+from raftd.ha.local.settings import CrashLimit
 from raftd.workloads import services
 from raftd.workloads.keys import DRAINED, place_of
 from raftd.workloads.services import Candidate

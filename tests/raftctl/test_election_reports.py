@@ -7,8 +7,8 @@ import random
 import pytest
 import trio
 
-from raftctl.elect.obstacles import Obstacles
-from raftctl.elect.settings import Settings
+from raftd.ha.agent.obstacles import Obstacles
+from raftd.ha.local.settings import Settings
 from raftd.workloads import agents, preferences
 from raftd.workloads.keys import HOLDERS, PREFERENCES, REBOOT, SERVICES, report_of
 from raftd.workloads.preferences import Preference

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from raftctl.encoding import from_wire, wire
+from raftd.ha.cluster.encoding import from_wire, wire
 from raftd.workloads import agents
 from raftd.workloads.services import UNRECORDED, Move, encode
 

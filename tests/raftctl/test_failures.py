@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
-from raftctl import call_errors, exit_codes, slips
+from raftctl.parsing import slips
 from raftd import __version__
+from raftd.ha.base import exit_codes
+from raftd.ha.cluster import call_errors
 from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.canned import base64
 from tests.raftctl.conftest import Raftctl

@@ -15,13 +15,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
-from raftctl.fence.device import TIMEOUT_S, Device
-from raftctl.fence.drivers import IPMI, Unfit, find, load
-from raftctl.fence.files import FenceFiles, WatchdogFiles
-from raftctl.fence.keeper import GRACE_S, TURN_S, WatchdogFeeder
-from raftctl.margins import FENCE_S
 from raftd.client.leases import boot_time
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.margins import FENCE_S
+from raftd.ha.fence.device import TIMEOUT_S, Device
+from raftd.ha.fence.drivers import IPMI, Unfit, find, load
+from raftd.ha.fence.files import FenceFiles, WatchdogFiles
+from raftd.ha.fence.keeper import GRACE_S, TURN_S, WatchdogFeeder
 from tests.system.waiting import wait_until
 
 
@@ -153,7 +153,7 @@ def test_a_missing_module_is_loaded_and_a_failure_is_explained(top):
 @pytest.mark.system
 def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
     agent, note = FenceFiles("app.service", str(top)), top / "etc/raftd/elected/app.service.reset"
-    program = f"from raftctl.fence.main import main; exit(main(['dog'], {str(top)!r}))"
+    program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
     command = [sys.executable, "-c", program]
     with subprocess.Popen(command) as keeper:
         try:
@@ -178,7 +178,7 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
 
 @pytest.mark.system
 def test_a_freeze_is_not_taken_for_a_request_to_stop(top, fifo):
-    program = f"from raftctl.fence.main import main; exit(main(['dog'], {str(top)!r}))"
+    program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
 
     def is_fed():
         assert keeper.poll() is None, "the watchdog daemon has exited"

@@ -10,9 +10,9 @@ import random
 
 import pytest
 
-from raftctl.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
-from raftctl.fence.keeper import TURN_S, WatchdogFeeder
-from raftctl.margins import Margins
+from raftd.ha.base.margins import Margins
+from raftd.ha.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
+from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
 from tests.raftctl.elections import make_world
 from tests.raftctl.test_election_care import three
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from raftctl.live_log import LiveLog
-from raftctl.log_view import EntryLines
-from raftctl.printer import Printer
+from raftctl.output.live_log import LiveLog
+from raftctl.output.log_view import EntryLines
+from raftctl.output.printer import Printer
 from tests.raftctl import canned
 from tests.raftctl.canned import entry
 from tests.raftctl.conftest import Raftctl

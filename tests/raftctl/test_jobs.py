@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
+from raftd.ha.base.exit_codes import ExitCode
 from tests.client.answers import base64, event, item
 from tests.raftctl import canned
 from tests.raftctl.conftest import Golden, Raftctl

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
+from raftd.ha.base.exit_codes import ExitCode
 from tests.client.answers import base64
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.raftctl.fake_daemon import Error, FakeDaemon

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
-from raftctl.jobs import claims, drop_in
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.jobs import claims, drop_in
 from tests.client.answers import base64, event
 from tests.raftctl import canned
 from tests.raftctl.conftest import Raftctl

@@ -9,12 +9,12 @@ from functools import partial
 
 import pytest
 
-from raftctl.encoding import wire
-from raftctl.explain import outages
-from raftctl.explain.causes import Cause
-from raftctl.explain.leaders import LeaderChange
-from raftctl.explain.records import Records
+from raftctl.diagnosis.explain import outages
+from raftctl.diagnosis.explain.causes import Cause
+from raftctl.diagnosis.explain.leaders import LeaderChange
+from raftctl.diagnosis.explain.records import Records
 from raftd.errors import CallFailed
+from raftd.ha.cluster.encoding import wire
 from raftd.workloads.keys import UNITS
 from tests.raftctl.elections import UNIT, make_world
 from tests.raftctl.elections_nodes import ADMIN

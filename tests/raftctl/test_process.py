@@ -6,6 +6,7 @@ import fcntl
 import json
 import os
 import pty
+import re
 import select
 import signal
 import struct
@@ -311,8 +312,8 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert {"click", "raftctl", "raftd"} <= packages
     slow = {"trio", "pynng", "msgspec", "rich", "platformdirs", "asyncio", "subprocess", "ssl"}
     assert not packages & slow
-    assert "raftctl.answers" not in imported
-    ours = {name for name in imported if name.startswith("raftd.")}
+    assert "raftd.ha.cluster.answers" not in imported
+    ours = {name for name in imported if re.match(r"raftd\.(?!ha\b)", name)}
     parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
     records = {"keys", "clocks", "reboots"} if words.startswith("status") else {"keys"}
     assert ours - {"raftd.workloads", *(f"raftd.workloads.{each}" for each in records)} == {
@@ -321,9 +322,11 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
         "raftd.quantities",
         *(f"raftd.client.{part}" for part in parts),
     }
-    commands = {name for name in imported if name.startswith("raftctl.commands.")}
+    commands = {
+        name.split(".")[3] for name in imported if re.match(r"raftctl.commands.\w+\.", name)
+    }
     command = words.partition(" ")[0]
-    assert commands == ({f"raftctl.commands.{command}"} if command != "--version" else set())
+    assert commands == ({command} if command != "--version" else set())
 
 
 def _complete(daemon: FakeDaemon, line: str) -> list[str]:

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from raftctl.commands import reboot
-from raftctl.failure import Failure
-from raftctl.reboot import window
-from raftctl.reboot.this_host import RebootHost
+from raftctl.commands.ha import reboot
+from raftctl.parsing import window
+from raftd.ha.base.failure import Failure
+from raftd.ha.reboot.this_host import RebootHost
 from tests.raftctl import canned
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.fake_daemon import Error, FakeDaemon

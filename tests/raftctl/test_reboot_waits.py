@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftctl.reboot import steps
+from raftd.ha.reboot import steps
 from tests.raftctl import test_reboot
 from tests.raftctl.test_reboot import NEEDED
 

@@ -7,11 +7,11 @@ import os
 
 import pytest
 
-from raftctl.commands import restart
-from raftctl.elect import files
-from raftctl.elect.files import Files, Memory
-from raftctl.failure import Failure
-from raftctl.margins import Margins
+from raftctl.commands.ha import restart
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local import files
+from raftd.ha.local.files import Files, Memory
 from tests.raftctl import canned
 from tests.raftctl.test_reboot import Cluster
 

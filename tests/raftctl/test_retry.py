@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
-from raftctl.failure import Failure
-from raftctl.jobs import drop_in, losses
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.jobs import drop_in, losses
 from tests.client.answers import item
 from tests.raftctl import canned, test_once
 from tests.raftctl.test_once import CLAIM, HOUR_MS

@@ -7,9 +7,9 @@ import re
 
 import pytest
 
-from raftctl import status_view
-from raftctl.answers import Status
+from raftctl.output import status_view
 from raftd import __version__
+from raftd.ha.cluster.answers import Status
 from tests.raftctl import canned
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.raftctl.fake_daemon import SILENCE, Error, FakeDaemon

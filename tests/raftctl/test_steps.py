@@ -2,7 +2,9 @@
 
 import hashlib
 
-from raftctl import discovery, services, stopped_node
+from raftctl.diagnosis import stopped_node
+from raftd.ha.cluster import discovery
+from raftd.ha.systemd import services
 from tests.raftctl import canned
 from tests.raftctl.fake_daemon import Error
 

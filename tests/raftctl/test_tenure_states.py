@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftctl.elect.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
+from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
 
 FRESH = Position(Claim.NO_LEASE, Run.STOPPED, Enforcer.AGENT)
 

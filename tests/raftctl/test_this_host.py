@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.reboot import this_host
-from raftctl.reboot.this_host import RebootHost
+from raftd.ha.reboot import this_host
+from raftd.ha.reboot.this_host import RebootHost
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftctl import txn_file
+from raftctl.parsing import txn_file
 from raftd.varlink.handlers import txn
 
 

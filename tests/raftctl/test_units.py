@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftctl.elect import survey
-from raftctl.session import Session
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import Session
 from raftd.workloads.status import Status
 from tests.client.answers import base64
 from tests.raftctl import canned

@@ -5,9 +5,9 @@ from binascii import a2b_base64
 
 import pytest
 
-from raftctl.commands import members_units
-from raftctl.elect import survey
-from raftctl.exit_codes import ExitCode
+from raftctl.commands.cluster import members_units
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.cluster import survey
 from raftd.workloads import preferences
 from raftd.workloads.preferences import Preference
 from raftd.workloads.status import Status

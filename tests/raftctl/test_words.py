@@ -6,16 +6,18 @@ import ast
 import re
 import sys
 import time
-from pathlib import Path
 from typing import NotRequired, get_origin, get_type_hints
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftctl import answers, formats, table, text
-from raftctl.table import Cell, Column
+from raftctl.output import table
+from raftctl.output.table import Cell, Column
+from raftd.ha.base import formats, text
+from raftd.ha.cluster import answers
 from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
+from tests.system.node import REPOSITORY
 
 
 @pytest.mark.parametrize(
@@ -171,7 +173,7 @@ def test_raftctl_needs_no_library_but_click_and_rich() -> None:
     """import-linter can only forbid the libraries that it is told of. test_process.py checks what
     is imported when."""
     imported = set()
-    for source in Path(text.__file__).parent.rglob("*.py"):
+    for source in (*REPOSITORY.glob("raftctl/**/*.py"), *REPOSITORY.glob("raftd/ha/**/*.py")):
         for node in ast.walk(ast.parse(source.read_text())):
             if isinstance(node, ast.Import):
                 imported |= {each.name for each in node.names}

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftctl.commands.init import _EXAMPLES as RAFTCTL_EXAMPLES
+from raftctl.commands.cluster.init import _EXAMPLES as RAFTCTL_EXAMPLES
 from raftd.cli import cli
 from raftd.config import places
 from raftd.config.config import load

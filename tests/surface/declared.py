@@ -59,7 +59,7 @@ def settings():
 def system():
     for program, statuses in (
         ("raftd", module("raftd.exit_status").ExitStatus),
-        ("raftctl", module("raftctl.exit_codes").ExitCode),
+        ("raftctl", module("raftd.ha.base.exit_codes", "raftctl.exit_codes").ExitCode),
     ):
         yield from (f"status {program} {each.value} {each.name}" for each in statuses)
         for file in Path(program).rglob("*.py"):

@@ -212,9 +212,9 @@ def with_systemctl():
 
 
 def observe(stack):
-    has_locks = Path("raftctl/commands/lock.py").exists()
+    has_locks = any(Path("raftctl/commands").rglob("lock.py"))
     has_tokens = Path("raftd/setup/join.py").exists()
-    has_passwords = Path("raftd/api/logins.py").exists()
+    has_passwords = any(Path("raftd/api").rglob("logins.py"))
     top = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftd-test-"))
     os.chdir(top)
     os.environ["RAFTD_SOCKET"] = f"{top}/socket"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from raftctl.exit_codes import ExitCode
+from raftd.ha.base.exit_codes import ExitCode
 from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY, Node
 from tests.system.waiting import PATIENCE_S

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.exit_codes import ExitCode
 from raftd.client import Client
+from raftd.ha.base.exit_codes import ExitCode
 from tests.system.cluster import Cluster
 from tests.system.node import REPOSITORY, Node
 from tests.system.partitions import partitionable_cluster

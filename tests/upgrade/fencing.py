@@ -15,27 +15,35 @@ import time
 from contextlib import ExitStack, suppress
 
 from tests.system.waiting import wait_until
-from tests.upgrade.releases import python, run_python
+from tests.upgrade.releases import CURRENT, FIFTH, FOURTH, python, run_python
 
-_IMPORTS = """
-import json, time
+_IMPORTS = {
+    FOURTH: """
 from raftctl.fence.device import Device
-from raftctl.fence.keeper import TURN_S
-try:
-    from raftctl.fence.files import WatchdogFiles
-    from raftctl.fence.keeper import WatchdogFeeder
-except ImportError:  # 0.3.0
-    from raftctl.fence.files import KeeperFiles as WatchdogFiles
-    from raftctl.fence.keeper import Keeper as WatchdogFeeder
-"""
-_DAEMON = f"""{_IMPORTS}
+from raftctl.fence.files import KeeperFiles as WatchdogFiles
+from raftctl.fence.keeper import TURN_S, Keeper as WatchdogFeeder
+""",
+    FIFTH: """
+from raftctl.fence.device import Device
+from raftctl.fence.files import WatchdogFiles
+from raftctl.fence.keeper import TURN_S, WatchdogFeeder
+""",
+    CURRENT: """
+from raftd.ha.fence.device import Device
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
+""",
+}
+_DAEMON = """
+import time
 now = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)
 feeder = WatchdogFeeder(Device("standin", "."), WatchdogFiles("."), now)
 while feeder.turn(must_end=False):
     assert not feeder.late, "the watchdog would reset this host"
     time.sleep(TURN_S)
 """
-_READ_DEADLINES = f"""{_IMPORTS}
+_READ_DEADLINES = """
+import json
 print(json.dumps(WatchdogFiles('copy').deadlines()))
 """
 
@@ -65,7 +73,7 @@ class Fencing(ExitStack):
             assert earlier.poll() is None, f"the daemon on {node.name} exited"
             earlier.kill()
             earlier.wait()
-        command = python(release, node, "-c", _DAEMON)
+        command = python(release, node, "-c", _IMPORTS[release] + _DAEMON)
         command["args"] = ["setpriv", "--pdeathsig", "KILL", *command["args"]]
         with node.log_file.open("a") as log:
             process = self.enter_context(subprocess.Popen(**command, stdout=log, stderr=log))
@@ -98,5 +106,6 @@ class Fencing(ExitStack):
         shutil.copytree(
             node.directory / "run/raftd-elect", copy / "run/raftd-elect", ignore=unfinished
         )
-        output = run_python(self._releases[node.name], node, "-c", _READ_DEADLINES)
+        release = self._releases[node.name]
+        output = run_python(release, node, "-c", _IMPORTS[release] + _READ_DEADLINES)
         return json.loads(output).get("app.service")

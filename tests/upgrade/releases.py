@@ -9,7 +9,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from raftctl.exit_codes import ExitCode
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.state_machine import features
 from tests.system.node import REPOSITORY
 from tests.system.waiting import wait_until

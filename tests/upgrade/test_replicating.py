@@ -1,8 +1,8 @@
 """The records and settings of a replicated disk, as 0.4.0 stored them (see disks.py)."""
 
-from raftctl.disk import copy
 from raftd.api.access import DAEMON
 from raftd.api.store import Store
+from raftd.ha.disk import copy
 from raftd.workloads import disks, keys
 from tests.upgrade.releases import FIFTH
 from tests.upgrade.stored import unpack, upgraded

@@ -10,15 +10,15 @@ import subprocess
 import pytest
 import trio
 
-from raftctl.elect.files import Files
-from raftctl.fence.device import TIMEOUT_S, Device
-from raftctl.fence.files import WatchdogFiles
-from raftctl.fence.keeper import WatchdogFeeder
-from raftctl.margins import Margins
 from raftd.api import password_hash
 from raftd.api.access import DAEMON
 from raftd.api.logins import Logins
 from raftd.api.store import Store
+from raftd.ha.base.margins import Margins
+from raftd.ha.fence.device import TIMEOUT_S, Device
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.keeper import WatchdogFeeder
+from raftd.ha.local.files import Files
 from raftd.workloads import agents, keys, preferences
 from raftd.workloads.status import Status
 from tests.node.cluster import NOON

@@ -1,0 +1,278 @@
+"""`raftctl clients`: manages the credentials and permissions of etcd clients."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from typing import Any
+
+import click
+
+from raftctl.commands.cluster.clients_key import key
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.output.table import Cell, Column
+from raftctl.parsing import arguments, pem_file
+from raftctl.parsing.completion import complete_clients, complete_files, complete_keys
+from raftctl.parsing.options import Group, pass_session
+from raftd import pem
+from raftd.client.protocol import NODE
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean, readable
+from raftd.ha.cluster import encoding
+
+_HEADS = (Column("CLIENT"), Column("CREDENTIALS"), Column("RIGHTS"))
+_ADD = "raftctl clients add patroni patroni.pem --write /service/"
+_CA = "raftctl clients ca > ca.pem"
+
+
+@click.group(
+    cls=Group, invoke_without_command=True, examples=f"raftctl clients key patroni\n{_ADD}\n{_CA}"
+)
+@click.pass_context
+def clients(ctx: click.Context) -> None:
+    """Manage the credentials and permissions of etcd clients.
+
+    If the etcd port has an https:// address, each client needs a certificate or a password, and
+    permissions for its keys. The client list applies to all nodes. Without a subcommand, this
+    command lists the clients.
+    """
+    if ctx.invoked_subcommand is None:
+        ctx.invoke(list_clients)
+
+
+clients.add_command(key)
+
+
+@clients.command("list", examples="raftctl clients list -o json | jq -r 'select(.all) | .name'")
+@click.option(
+    "--stale", is_flag=True, help="Read this node's local copy. Does not require a quorum."
+)
+@pass_session
+def list_clients(session: CommandSession, stale: bool) -> None:
+    """List the clients and their permissions.
+
+    Certificates are identified by the first digits of their SHA-256 fingerprint.
+    """
+    parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
+    found = session.call(f"{NODE}.ListClients", parameters)["clients"]
+    printer = session.printer
+    if session.json:
+        for each in found:
+            printer.json(_as_json(each))
+    elif found:
+        rows = [[Cell(e["name"]), Cell(_credentials(e)), Cell(_rights(e))] for e in found]
+        printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
+    else:
+        printer.lines(["no clients are configured"])
+
+
+def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> str | None:
+    if name and not name.isprintable():
+        raise click.BadParameter("it must be printable text.")
+    return name
+
+
+@clients.command(
+    examples=f"{_ADD}\nraftctl clients add kube-apiserver-etcd-client --all\n"
+    "raftctl clients add app --password --write /app/"
+)
+@click.argument("name", shell_complete=complete_clients, callback=_name)
+@click.argument("file", required=False, shell_complete=complete_files)
+@click.option(
+    "--read",
+    multiple=True,
+    metavar="PREFIX",
+    shell_complete=complete_keys,
+    help="Allow reading and watching keys with this prefix. Can be repeated.",
+)
+@click.option(
+    "--write",
+    multiple=True,
+    metavar="PREFIX",
+    shell_complete=complete_keys,
+    help="Allow reading, watching and writing keys with this prefix. Can be repeated.",
+)
+@click.option(
+    "--all",
+    "everything",
+    is_flag=True,
+    help="Allow access to all keys except those under raftd/, use of other clients' leases, and"
+    " compaction.",
+)
+@click.option(
+    "--password/--no-password",
+    default=None,
+    help="Set the password from a prompt or standard input, or remove it. Either revokes the"
+    " client's tokens.",
+)
+@click.option(
+    "--common-name",
+    is_flag=True,
+    help="Accept certificates for NAME from your own CA. This replaces the client's registered"
+    " certificates, and can be combined with a password.",
+)
+@pass_session
+def add(
+    session: CommandSession,
+    /,
+    name: str,
+    file: str | None,
+    read: tuple[str, ...],
+    write: tuple[str, ...],
+    everything: bool,
+    password: bool | None,
+    common_name: bool,
+) -> None:
+    """Add a client, or update its credentials and permissions.
+
+    FILE contains one or more client certificates; "-" reads them from standard input. If you add a
+    client without FILE or --password, it must present a certificate with the common name NAME,
+    issued by your own CA (ca_file in [etcd]).
+
+    An existing client keeps the credentials that you do not specify. Its permissions are replaced,
+    unless you only set or remove its password. Changing the permissions closes the client's
+    connections.
+    """
+    keeps_rights = password is not None and not (everything or read or write)
+    if everything == bool(read or write) and not keeps_rights:
+        raise click.UsageError("Specify --read PREFIX, --write PREFIX or both, or else --all.")
+    if "" in write:
+        raise click.UsageError("The prefix of --write is empty: use --all to allow all keys.")
+    if password and file == "-":
+        raise click.UsageError("Standard input is used for the password: specify FILE as a path.")
+    parameters: dict[str, Any] = {
+        "name": name,
+        "certificates": None if file is None else _certificates_in(file),
+        "all": everything,
+        "read": [encoding.wire(os.fsencode(each)) for each in read],
+        "write": [encoding.wire(os.fsencode(each)) for each in write],
+        "timeout_ms": session.timeout_ms,
+    }
+    if password is not None:  # a node of raftd 0.2 refuses parameters that it does not know
+        parameters["password"] = _read_password(name) if password else ""
+    if common_name:
+        parameters["common_name"] = True
+    answer = session.call(f"{NODE}.AddClient", parameters, changes=True)
+    client = answer.pop("client")
+    answer["warnings"] += _password_warnings(parameters.get("password", ""))
+    for warning in answer["warnings"]:
+        _warn(warning)
+    if session.json:
+        session.printer.json(_as_json(client) | answer)
+    else:
+        done = "updated" if answer["existed"] else "added"
+        session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
+
+
+def _read_password(name: str) -> str:
+    """Read a one-line password from a prompt or standard input. The node checks its length."""
+    if sys.stdin is not None and sys.stdin.isatty():
+        prompt = f"Password for {name} (it is not shown)"
+        text: str = click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True)
+    else:
+        text = arguments.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
+        text = text.removesuffix("\n").removesuffix("\r")
+    if not text or re.search("[\0\r\n\ud800-\udfff]", text):
+        raise Failure("the password must be one non-empty line of UTF-8 text", ExitCode.USAGE)
+    return text
+
+
+def _password_warnings(password: str) -> list[str]:
+    """Warn about leading or trailing whitespace, which is usually a copying or scripting error."""
+    warning = (
+        "the password begins or ends with whitespace, which clients must send too; if that is not"
+        " intended, set the password again"
+    )
+    return [] if password == password.strip() else [warning]
+
+
+def _certificates_in(file: str) -> str:
+    """Return the certificates in a PEM file, omitting any private key that it also contains."""
+    remedy = "specify the file NAME.pem that `raftctl clients key NAME` creates"
+    return pem_file.read(file, pem.CERTIFICATE, remedy)
+
+
+@clients.command(examples="raftctl clients remove patroni")
+@click.argument("name", shell_complete=complete_clients, callback=_name)
+@pass_session
+def remove(session: CommandSession, /, name: str) -> None:
+    """Remove a client and revoke its access.
+
+    The client's connections are closed, its tokens are revoked, and its leases expire. Keys that
+    are not attached to those leases are kept.
+
+    Once this command has returned, no node accepts the client's writes or keep-alives. During an
+    upgrade to 0.4.0, a warning lists the members that may still accept them. A node that cannot
+    reach the leader continues to serve stale data to the client until the node catches up.
+    """
+    parameters = {"name": name, "timeout_ms": session.timeout_ms}
+    answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)
+    if not answer["existed"]:
+        sentence = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    warnings = answer.get("warnings", [])  # a node of 0.3.0 has none
+    for warning in warnings:
+        _warn(warning)
+    if session.json:
+        session.printer.json({"name": name, "removed": True, "warnings": warnings})
+    else:
+        session.printer.lines([f"removed {clean(name)}"])
+
+
+@clients.command(examples=_CA)
+@pass_session
+def ca(session: CommandSession) -> None:
+    """Print the CA bundle that clients use to verify the nodes.
+
+    The bundle contains one CA certificate for each member. Distribute a new bundle to the clients
+    after you add, replace or remove a member, and after a restore or a disaster recovery.
+    """
+    answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
+    found = [each for each in answer["authorities"] if each.get("certificate")]
+    why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
+    if not found:
+        sentence = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
+        raise Failure(sentence, ExitCode.REFUSED)
+    if missing := [each["member"] for each in answer["authorities"] if each not in found]:
+        _warn(f"this file has no CA certificate for {', '.join(missing)}: {why}")
+    for each in found:
+        if session.json:
+            session.printer.json(each)
+        else:
+            session.printer.lines(map(clean, each["certificate"].splitlines()))
+
+
+def _warn(sentence: str) -> None:
+    print(f"raftctl: warning: {clean(sentence)}", file=sys.stderr)
+
+
+def _credentials(client: dict[str, Any]) -> str:
+    found = [each[:16] for each in client["fingerprints"]]
+    if client.get("common_name", not found):
+        found.append("by common name")
+    if client.get("password"):
+        found.append("password")
+    return ", ".join(found)
+
+
+def _rights(client: dict[str, Any]) -> str:
+    rights = (
+        f"{verb} {readable(encoding.from_wire(prefix)) or '(all keys)'}"
+        for verb in ("write", "read")
+        for prefix in client[verb]
+    )
+    return "all" if client["all"] else ", ".join(rights) or "none"
+
+
+def _as_json(client: dict[str, Any]) -> dict[str, Any]:
+    """Return a client as JSON. Like keys, prefixes are text if they are UTF-8, and else base64."""
+    found = dict(client)
+    for verb in ("read", "write"):
+        try:
+            found[verb] = [encoding.from_wire(each).decode() for each in client[verb]]
+        except UnicodeDecodeError:
+            found[f"{verb}_base64"] = found.pop(verb)
+    return found

@@ -1,0 +1,80 @@
+"""`raftctl leader`: shows the leader, and transfers leadership."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import click
+
+from raftctl.output import status_view
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_members
+from raftctl.parsing.options import Group, pass_session
+from raftd.client.protocol import NODE
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.text import clean
+from raftd.ha.cluster.session import fetch_status
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+_EXAMPLES = """
+raftctl leader
+raftctl leader transfer
+"""
+_TRANSFERS = """
+raftctl leader transfer           to the most suitable voter
+raftctl leader transfer node2     to node2
+"""
+
+
+@click.group(cls=Group, invoke_without_command=True, examples=_EXAMPLES)
+@click.pass_context
+def leader(ctx: click.Context) -> int | None:
+    """Show the leader, or transfer leadership."""
+    return _show(ctx.ensure_object(CommandSession)) if ctx.invoked_subcommand is None else None
+
+
+@leader.command(examples="raftctl leader")
+@pass_session
+def show(session: CommandSession) -> int:
+    """Show the leader, its term, and when it was elected.
+
+    Exits with status 4 if this node does not know of a leader.
+    """
+    return _show(session)
+
+
+def _show(session: CommandSession) -> int:
+    answer = fetch_status(session)
+    name = answer.get("leader")
+    if session.json:
+        since = answer.get("leader_since_ms")
+        found = {"leader": name, "term": answer["term"], "leader_since_ms": since}
+        session.printer.json(found | {"node": answer["node"]})
+    else:
+        status: Status = answer  # type: ignore[assignment]
+        now_ms = time.time_ns() // 1_000_000
+        session.printer.lines([clean(status_view.leader(status, now_ms))])
+    return ExitCode.NO_QUORUM if name is None else ExitCode.OK
+
+
+@leader.command(examples=_TRANSFERS)
+@click.argument("name", required=False, shell_complete=complete_members)
+@pass_session
+def transfer(session: CommandSession, name: str | None) -> None:
+    """Transfer leadership to another member.
+
+    The new leader is NAME. Without NAME, the current leader chooses the most suitable voter. The
+    command waits until the transfer is complete. It is not an error if NAME is already the leader.
+    Writes are delayed during the transfer, but none are lost.
+    """
+    parameters: dict[str, str | int] = {"timeout_ms": session.timeout_ms}
+    if name is not None:
+        parameters["name"] = name
+    answer = session.call(f"{NODE}.TransferLeadership", parameters, changes=True)
+    if session.json:
+        session.printer.json({"leader": answer["leader"]})
+    else:
+        session.printer.lines([clean(f"{answer['leader']} is now the leader")])

@@ -1,0 +1,289 @@
+"""`raftctl members`: shows and changes the members of the cluster."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from raftctl.commands.cluster import members_keys, members_units
+from raftctl.output import change_view, status_view, table
+from raftctl.output.command_session import CommandSession
+from raftctl.output.table import Cell, Column
+from raftctl.parsing import pem_file
+from raftctl.parsing.completion import complete_members
+from raftctl.parsing.options import Group, pass_session
+from raftd import pem
+from raftd.client.protocol import NODE
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster.session import fetch_status
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Change
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_COLUMNS = (Column("MEMBER"), Column("ADDRESS"), Column("ROLE"), Column("CONTACT"))
+_URL = "tls+tcp://host4:7001"
+_LIST = """
+raftctl members
+raftctl members -o json | jq -r '.members[].address'
+"""
+_ADD = f"raftctl members add node4 host4\nraftctl members add node4 {_URL} > node4.toml"
+_REMOVE = "raftctl members remove node3 --dry-run"
+
+
+@click.group(cls=Group, invoke_without_command=True, examples=f"raftctl members\n{_ADD}\n{_REMOVE}")
+@click.pass_context
+def members(ctx: click.Context) -> None:
+    """List, add, remove and replace cluster members.
+
+    The cluster stays available during a membership change. Only one change can be in progress at a
+    time. You can run these commands on any node.
+    """
+    if ctx.invoked_subcommand is None:
+        _show(ctx.ensure_object(CommandSession))
+
+
+@members.command("list", examples=_LIST)
+@pass_session
+def list_members(session: CommandSession) -> None:
+    """List the members with address, role and last contact."""
+    _show(session)
+
+
+def _show(session: CommandSession) -> None:
+    status = fetch_status(session)
+    found = sorted(status["members"], key=lambda member: member["name"])
+    if session.json:
+        session.printer.json({"members": found})
+        return
+    rows = [
+        [
+            Cell(member["name"]),
+            Cell(member["address"] or "-"),
+            status_view.role(member),
+            status_view.contact(member, status["node"]),
+        ]
+        for member in found
+    ]
+    printer = session.printer
+    printer.lines(table.render(_COLUMNS, rows, printer.columns, printer.paint))
+
+
+def _changes(command: F) -> F:
+    """Add the options that all membership changes share."""
+    dry_run = click.option(
+        "--dry-run",
+        is_flag=True,
+        help="Only show what would change. Exits with status 6 if the change would be refused.",
+    )
+    force = click.option(
+        "--force", is_flag=True, help="Proceed even if the cluster temporarily loses its quorum."
+    )
+    return dry_run(force(command))
+
+
+@members.command(examples=_ADD)
+@click.argument("name")
+@click.argument("address")
+@click.option(
+    "--voter/--learner",
+    default=True,
+    help="Add a voter (default), or a learner, which replicates all data but does not vote.",
+)
+@_changes
+@pass_session
+def add(session: CommandSession, /, name: str, address: str, voter: bool, **options: bool) -> None:
+    """Add a new member at ADDRESS.
+
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
+    token for `raftd join` on the new host.
+
+    Otherwise, the command prints the configuration file for the new host, and ADDRESS is
+    tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and anyone who
+    can reach the port has full control of the cluster.
+
+    The new member starts as a learner. Unless you specify --learner, it is promoted to a voter when
+    it has caught up.
+    """
+    done = "added {name}; it becomes a voter when it is running and has caught up"
+    if not voter:
+        done = "added {name} as a learner"
+    _change(session, "add", name, done, address=address, learner=not voter, **options)
+
+
+@members.command(examples="raftctl members promote node4")
+@click.argument("name", shell_complete=complete_members)
+@_changes
+@pass_session
+def promote(session: CommandSession, /, name: str, **options: bool) -> None:
+    """Promote a learner to a voter once it has caught up."""
+    _change(session, "promote", name, "{name} becomes a voter when it has caught up", **options)
+
+
+@members.command(examples="raftctl members demote node3")
+@click.argument("name", shell_complete=complete_members)
+@_changes
+@pass_session
+def demote(session: CommandSession, /, name: str, **options: bool) -> None:
+    """Demote a voter to a learner.
+
+    The member continues to replicate all data, but no longer votes.
+    """
+    _change(session, "demote", name, "{name} is a learner", **options)
+
+
+@members.command(examples=_REMOVE)
+@click.argument("name", shell_complete=complete_members)
+@_changes
+@pass_session
+def remove(session: CommandSession, /, name: str, **options: bool) -> None:
+    """Remove a member from the cluster.
+
+    The member can be running or down. If it is the leader, it transfers leadership. If the members
+    have their own keys, its host loses access to the cluster immediately.
+
+    The member's elected services (see `raftctl units`) first get 30 seconds, or the time set with
+    --timeout, to switch over to other nodes. The member is then removed regardless, and the command
+    lists the services that did not move.
+
+    The member's data directory cannot be reused. To bring the node back, add it again and start it
+    with an empty data directory.
+    """
+    _change(session, "remove", name, "{name} is removed", **options)
+
+
+@members.command(examples="raftctl members replace node3 node4 host4")
+@click.argument("old", shell_complete=complete_members)
+@click.argument("new")
+@click.argument("address")
+@_changes
+@pass_session
+def replace(session: CommandSession, /, old: str, new: str, address: str, **options: bool) -> None:
+    """Replace the member OLD with NEW at ADDRESS.
+
+    If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
+    token for `raftd join` on the new host.
+
+    Otherwise, the command prints the configuration file for the new host, and ADDRESS is
+    tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and anyone who
+    can reach the port has full control of the cluster.
+
+    NEW starts as a learner. When it has caught up, a single membership change promotes NEW to a
+    voter and removes OLD.
+    """
+    done = f"added {new}; it replaces {{name}} when it is running and has caught up"
+    _change(session, "replace", old, done, new_name=new, address=address, **options)
+
+
+@members.command("set-address", examples=f"raftctl members set-address node3 {_URL}")
+@click.argument("name", shell_complete=complete_members)
+@click.argument("address")
+@_changes
+@pass_session
+def set_address(session: CommandSession, /, name: str, address: str, **options: bool) -> None:
+    """Change the address of a member.
+
+    ADDRESS is tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and
+    anyone who can reach the port has full control of the cluster.
+
+    The node listens on the address in its own configuration file. Edit that file first, then run
+    this command, and then restart the node.
+    """
+    done = f"the other nodes now connect to {{name}} at {address}"
+    _change(session, "set_address", name, done, address=address, **options)
+
+
+@members.command(examples="raftctl members revoke /etc/raftd/tls/crl.pem")
+@click.argument("file", type=click.Path())
+@pass_session
+def revoke(session: CommandSession, /, file: str) -> None:
+    """Distribute a certificate revocation list to all nodes.
+
+    FILE is the crl.pem that `raftd certificates --revoke NAME` creates. Revoke a host's certificate
+    when the host is removed, lost or decommissioned, so that nobody can use the certificate to
+    access the cluster. No restart is required. A node that is down receives the list when it
+    reconnects.
+    """
+    remedy = "specify the file crl.pem that `raftd certificates --revoke` writes"
+    revoked = pem_file.read(file, pem.REVOCATION_LIST, remedy, ExitCode.REFUSED)
+    parameters = {"revoked": revoked, "timeout_ms": session.timeout_ms}
+    answer = session.call(f"{NODE}.RevokeCertificates", parameters, changes=True)
+    if session.json:
+        session.printer.json(answer)
+    else:
+        session.printer.lines([f"all nodes reject the revoked certificates in {clean(file)}"])
+
+
+members.add_command(members_keys.token)
+members.add_command(members_keys.renew)
+members.add_command(members_keys.own_keys)
+
+
+def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Return the method to call and its parameters. An address without a scheme gets a token."""
+    given = {key: value for key, value in parameters.items() if value not in {None, False}}
+    if action not in {"add", "replace"} or "://" in given["address"]:
+        return "ChangeMembers", {"action": action, "name": name, **given}
+    if action == "replace":
+        given["replaces"], name = name, given.pop("new_name")
+    return "InviteMember", {"name": name, **given}
+
+
+def _change(session: CommandSession, action: str, name: str, done: str, **parameters: Any) -> None:
+    method, given = _request(action, name, parameters)
+
+    def call(**more: bool) -> dict[str, Any]:
+        asked = {"timeout_ms": session.timeout_ms, **given, **more}
+        return session.call(f"{NODE}.{method}", asked, changes=not asked.get("dry_run"))
+
+    units = members_units.held_by(session, name) if action in {"remove", "replace"} else {}
+    moves = bool(units) and action == "remove" and not parameters["dry_run"]
+    if moves and _would_succeed(call(dry_run=True)["report"], force=parameters["force"]):
+        units = members_units.move_away(session, name, units)
+    answer = call()
+    change: Change = answer["report"]
+    if session.json:
+        more = {"token": answer["token"]} if "token" in answer else {}
+        if units:
+            more["units"] = [
+                {"unit": u, "node": c.node, "state": c.state} for u, c in units.items()
+            ]
+        session.printer.json({**change, **more})
+    elif change["already"]:
+        session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
+    else:
+        is_removed = action == "remove" and change.get("index") is not None
+        notes = members_units.describe(name, units, is_removed=is_removed)
+        # Only the file for the new host goes to standard output, so that `>` can save it.
+        say = _to_stderr if action in {"add", "replace"} else session.printer.lines
+        say(_lines(session, change, notes, done.format(name=name)))
+        if file := change.get("configuration_file"):
+            session.printer.text(file)
+        if token := answer.get("token"):
+            members_keys.say_token(session, given["name"], token)
+    refused = change.get("refused")
+    if refused and change.get("index") is None and not change["already"]:
+        insist = "; use --force to override" if change["forcible"] else ""
+        raise Failure(f"refused: {refused}{insist}", ExitCode.REFUSED)
+
+
+def _would_succeed(trial: Change, *, force: bool) -> bool:
+    return not trial.get("refused") or (force and trial["forcible"])
+
+
+def _lines(session: CommandSession, change: Change, notes: list[str], done: str) -> list[str]:
+    lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
+    if change.get("index") is not None:
+        return [*lines, clean(done)]
+    return lines if change.get("refused") else [*lines, "nothing was changed (--dry-run)"]
+
+
+def _to_stderr(lines: list[str]) -> None:
+    for line in lines:
+        print(line, file=sys.stderr)

@@ -1,0 +1,97 @@
+"""Moves elected services off a member that is about to be removed, and reports the result.
+
+The member's agents cannot renew their leases after the removal. Without a switchover, their sets
+would stop only when the leases expire, and start elsewhere after that. No failure in this module
+prevents the removal.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from raftd.client import calls
+from raftd.client.values import Put, Txn
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.survey import Survey
+from raftd.workloads.keys import MOVES
+from raftd.workloads.services import Candidate, agent_of
+from raftd.workloads.status import Status
+
+PATIENCE_S = 30.0
+"""How long to wait for the switchovers, unless --timeout is given."""
+
+Holders = dict[str, Candidate]
+
+
+def held_by(session: Session, node: str) -> Holders:
+    """Return the services whose lock the node holds. This does not require a quorum."""
+    with suppress(Failure):
+        found = survey.units(session, stale=True)
+        return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
+    return {}
+
+
+def move_away(session: Session, node: str, units: Holders) -> Holders:
+    """Try to move these services off the node, and return their holders afterwards."""
+    end = time.monotonic() + (session.timeout or PATIENCE_S)
+    try:
+        members = fetch_status(session)["members"]
+        answering = {each["name"] for each in members if each["reachable"]}
+        moving = _ask(session, node, answering) if node in answering else []
+        while moving:
+            found = Survey(session)
+            units = units | {unit: now for unit in moving if (now := found.runs(unit))}
+            if time.monotonic() >= end or not any(_moves(found, each, node) for each in moving):
+                break
+            time.sleep(survey.POLL_S)
+    except Failure:
+        session.close()  # a response may still be in flight
+    return units
+
+
+def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
+    """Request a switchover of each service that has an eligible standby. Return those services."""
+    found, heirs = Survey(session), {}
+    for unit, (holder, *_) in found.units.items():
+        heir = found.next(unit)
+        if holder.node != node or found.is_held(unit) or heir is None:
+            continue
+        if heir.works and heir.node in answering and heir.node not in found.drained:
+            heirs[unit] = heir.node
+    for unit, name in heirs.items():
+        survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
+    return list(heirs)
+
+
+def _moves(found: Survey, unit: str, node: str) -> bool:
+    holder = found.runs(unit)
+    if holder is None:
+        return False
+    return unit in found.moves if holder.node == node else holder.status is Status.WAITS
+
+
+def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:
+    """Return one sentence for each service that `node` holds or held."""
+    return [clean(_sentence(*each, node, is_removed=is_removed)) for each in units.items()]
+
+
+def _sentence(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> str:
+    if holder.node != node:
+        return f"{unit} has moved to {holder.node}"
+    if holder.status.is_held:
+        if not is_removed:
+            return f"{unit} is held on {node}: first run `raftctl units resume {unit}`"
+        force = f"`raftctl units resume --force {unit}`"
+        return (
+            f"{unit} stays held on {node}: stop it there or power that host off, then run {force}"
+        )
+    if not is_removed:
+        return f"{unit} is on {node}: removing the member interrupts it"
+    return (
+        f"{unit} stays on {node} until its lease expires; then it stops, and starts where"
+        f" {agent_of(unit)} can start it"
+    )

@@ -1,0 +1,37 @@
+"""`raftctl version`: shows the versions of this program and of the daemon."""
+
+from __future__ import annotations
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Command, pass_session
+from raftd import __version__
+from raftd.client.protocol import NODE
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+
+
+@click.command(cls=Command)
+@pass_session
+def version(session: CommandSession) -> None:
+    """Show the versions of raftctl and of the daemon.
+
+    If the daemon is not running, the command prints only the version of raftctl, and exits with
+    status 3. `raftctl --version` does not contact the daemon.
+    """
+    printer = session.printer
+    try:
+        answer = session.call(f"{NODE}.GetVersion")
+    except Failure:
+        if session.json:
+            printer.json({"client": __version__, "daemon": None, "node": None})
+        else:
+            printer.lines([f"raftctl  {__version__}"])
+        raise
+    if session.json:
+        daemon = {"daemon": answer["version"], "node": answer["node"]}
+        printer.json({"client": __version__} | daemon)
+    else:
+        daemon_line = f"raftd    {answer['version']}, node {answer['node']}"
+        printer.lines([f"raftctl  {__version__}", clean(daemon_line)])

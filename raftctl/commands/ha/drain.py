@@ -1,0 +1,119 @@
+"""`raftctl drain` and `raftctl undrain`: move leadership and services off a node, and allow them
+back."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_members
+from raftctl.parsing.options import Command, pass_session
+from raftd.client.protocol import KV, NODE
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import encoding, survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.survey import Survey
+from raftd.workloads.keys import DRAINED
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+
+_EXAMPLES = """
+raftctl drain           the local node, for example before an upgrade
+raftctl drain node2     another node
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("name", required=False, shell_complete=complete_members)
+@click.option("--force", is_flag=True, help="Drain even if no other voter can become the leader.")
+@pass_session
+def drain(session: CommandSession, name: str | None, force: bool) -> None:
+    """Move leadership and services off a node for maintenance.
+
+    NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
+    services (see `raftctl units`) switch over to other nodes, and the command waits until they run
+    there.
+
+    The node stays drained, even across restarts, until you run `raftctl undrain`. A drained node
+    still votes and replicates all data, but it becomes the leader or runs a service only if no
+    other node can. `raftctl status` shows it as drained.
+    """
+    before: dict[str, list[Candidate]] = {}
+    with suppress(Failure):  # a service may already have moved when the node responds
+        before = survey.units(session, stale=True)
+    who = _call(session, "Drain", name, {"force": True} if force else {})
+    if not session.json:
+        session.printer.lines([clean(f"{who} is drained: it is not the leader")])
+    units = _move_units(session, who, before)
+    if session.json:
+        found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
+        session.printer.json({"name": who, "drained": True, "units": found})
+    for unit, each in () if session.json else units:
+        sentence = f"{unit} {each.state} on {each.node}"
+        if each.node == who:
+            why = "it is in maintenance mode" if each.status.is_held else "no other node can run it"
+            sentence = f"{unit} stays on {who}, because {why}"
+        session.printer.lines([clean(sentence)])
+
+
+def _move_units(
+    session: CommandSession, who: str, before: dict[str, list[Candidate]]
+) -> list[tuple[str, Candidate]]:
+    """Wait until other nodes have taken over the services of the node `who`.
+
+    Return each of these services with its current holder.
+    """
+    if not survey.units(session, stale=True):
+        return []  # a cluster without elected services can be drained even without a quorum
+    # The node also writes this key, but slightly later, and older releases do not write it.
+    key = {"key": _key(who), "value": "", "timeout_ms": session.timeout_ms}
+    session.call(f"{KV}.Put", key, changes=True)
+    queues = [*before.items(), *Survey(session).units.items()]
+    had = [*dict.fromkeys(unit for unit, each in queues if each[0].node == who)]
+
+    def holders(found: Survey) -> list[tuple[str, Candidate]] | None:
+        now = [(unit, found.units[unit][0]) for unit in had if unit in found.units]
+        for unit, each in now:
+            if not found.stays(unit) if each.node == who else each.status is Status.WAITS:
+                return None  # the switchover is still in progress
+        return now
+
+    return survey.until(session, holders, who, had)
+
+
+@click.command(cls=Command, examples="raftctl undrain")
+@click.argument("name", required=False, shell_complete=complete_members)
+@pass_session
+def undrain(session: CommandSession, name: str | None) -> None:
+    """Return a drained node to service after maintenance.
+
+    The node is eligible again to become the leader and to run elected services. NAME defaults to
+    the local node.
+    """
+    who = _call(session, "Undrain", name, {})
+    if who in below(session, DRAINED, {"stale": True}):
+        key = {"key": _key(who), "timeout_ms": session.timeout_ms}
+        try:
+            session.call(f"{KV}.Delete", key, changes=True)
+        except Failure:
+            if survey.units(session, stale=True):  # otherwise the node may do it later
+                raise
+    if session.json:
+        session.printer.json({"name": who, "drained": False})
+    else:
+        session.printer.lines([clean(f"{who} is no longer drained")])
+
+
+def _call(session: CommandSession, method: str, name: str | None, more: dict[str, bool]) -> str:
+    parameters: dict[str, object] = {"timeout_ms": session.timeout_ms, **more}
+    if name is not None:
+        parameters["name"] = name
+    answer: str = session.call(f"{NODE}.{method}", parameters, changes=True)["name"]
+    return answer
+
+
+def _key(who: str) -> str:
+    return encoding.wire(f"{DRAINED}{who}".encode())

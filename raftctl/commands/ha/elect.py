@@ -1,0 +1,69 @@
+"""`raftctl elect`: the entry point of the agent, raftd-elect@UNIT."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.agent.main import run_agent
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.local import settings
+from raftd.ha.local.admission import judge, unsaved_sets
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import ask
+from raftd.ha.systemd.unit import elected_name, service_for
+from raftd.ha.systemd.unit_set import Graph, mount_users
+
+
+@click.command(cls=Command, examples="systemctl enable --now raftd-elect@nginx")
+@click.argument("unit")
+@click.option(
+    "--stop", "stops", is_flag=True, help="Stop the units that a killed agent left running."
+)
+@click.option(
+    "--prepare", is_flag=True, help="Only validate the set and save it for the next boot."
+)
+@pass_session
+def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> None:
+    """Run the failover agent for a service (used by systemd).
+
+    The agent runs the service or target UNIT on one host at a time, and starts it on a standby if
+    that host fails. Do not run this command directly; only raftd-elect@UNIT and the package do.
+    Instead, disable UNIT, and enable raftd-elect@UNIT on each host that may run it. `raftctl units`
+    shows where UNIT runs.
+
+    Configure timeouts and a health check in /etc/raftd/units/UNIT.toml. To apply a changed file or
+    a new version of raftd without stopping UNIT, run `systemctl reload raftd-elect@UNIT`.
+    """
+    name = elected_name(unit)
+    if os.geteuid() != 0:
+        raise Failure("only root can start and stop units", ExitCode.NOT_PERMITTED)
+    if prepare or "RUNTIME_DIRECTORY" not in os.environ:
+        _check_set(name, saves=prepare)
+        if prepare:
+            return
+        sentence = (
+            f"only systemd can start the agent: run `systemctl enable --now {service_for(name)}`"
+        )
+        raise Failure(sentence, ExitCode.USAGE)
+    run_agent(name, session.node, session.socket, only_stops=stops)
+
+
+def _check_set(name: str, *, saves: bool) -> None:
+    """Validate the set and its settings. Raises Failure if an agent would reject them."""
+    files = Files(name)
+    graph, saved = Graph(ask, files.hints()), files.other_sets()
+    verdict = judge(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)
+    if saves and not files.is_registered():
+        try:
+            files.save(verdict.members, saved)
+            files.save_users(mount_users(graph, verdict.members))
+        except OSError as error:
+            raise Failure(f"cannot save the set of {name}: {error}") from None
+    if verdict.refusal is not None:
+        raise verdict.refusal
+    settings.load(name)

@@ -1,0 +1,160 @@
+"""`raftctl reboot`: reboots this host as part of a rolling reboot."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from raftctl.commands.ha.drain import drain, undrain
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing import ttl, window
+from raftctl.parsing.options import Command
+from raftctl.parsing.window import Window
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure, ReaderGone
+from raftd.ha.base.text import clean
+from raftd.ha.cluster.session import fetch_status
+from raftd.ha.reboot import turns
+from raftd.ha.reboot.steps import Postponed, Steps
+from raftd.ha.reboot.this_host import TIMER, RebootHost
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+_PAUSE_S = 5.0
+_NOTES = f"""{TIMER} runs `raftctl reboot --when-needed` every ten minutes,
+which also passes the turn to the next host after a reboot. You must therefore
+enable the timer on every host: systemctl enable --now {TIMER}"""
+
+
+@click.command(
+    cls=Command,
+    notes=_NOTES,
+    examples="""
+    raftctl reboot
+    raftctl reboot --when-needed --window 02:00-05:00
+    raftctl reboot --status
+    """,
+)
+@click.option("--when-needed", is_flag=True, help="Reboot only if /run/reboot-required exists.")
+@click.option(
+    "--window",
+    "hours",
+    type=window.parse,
+    metavar="FROM-TO",
+    shell_complete=window.complete,
+    help="With --when-needed, reboot only in this maintenance window (local time), such as"
+    " 02:00-05:00, or never.",
+)
+@click.option(
+    "--wait",
+    type=ttl.seconds_or_0,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Wait at most this long, such as 1h (default: no limit, or 0 with --when-needed).",
+)
+@click.option(
+    "--status", "shows", is_flag=True, help="Show which host's turn it is, without rebooting."
+)
+@click.pass_context
+def reboot(
+    ctx: click.Context, when_needed: bool, hours: Window | None, wait: int | None, shows: bool
+) -> None:
+    """Reboot this host safely, as part of a rolling reboot.
+
+    Hosts reboot one at a time. The command waits for this host's turn, drains the node as `raftctl
+    drain` does, and reboots the host. It refuses to reboot if the cluster would lose its quorum.
+
+    The command also waits for dpkg, jobs of `raftctl once` and shutdown inhibitors. It waits while
+    a service on this host is in maintenance mode or has no working standby, and while this host has
+    the only current copy of a replicated disk.
+
+    The next host gets its turn when this node has caught up and all health checks in
+    /etc/raftd/healthy.d succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the
+    other hosts, and `raftctl status` reports the problem.
+    """
+    session = ctx.ensure_object(CommandSession)
+    if shows:
+        _show(session)
+        return
+    if hours is not None and not when_needed:
+        raise click.UsageError("--window requires --when-needed.")
+    host = RebootHost()
+    _check(host, when_needed=when_needed)
+    say = partial(say_event, session)
+    steps = Steps(session, host, partial(ctx.invoke, drain), partial(ctx.invoke, undrain), say)
+    why_not = partial(_why_not, host, hours) if when_needed else lambda: None
+    if wait is None and when_needed:
+        wait = 0
+    reason = wait_for_turn(host, partial(steps.next, why_not), say, wait)
+    if reason is not None and not when_needed:
+        raise Failure(f"refused: {reason}", ExitCode.REFUSED)
+    if reason is not None:
+        say("waits", reason)
+
+
+def _check(host: RebootHost, *, when_needed: bool) -> None:
+    if os.geteuid() != 0:
+        sentence = "not permitted: only root can reboot this host; use sudo"
+        raise Failure(sentence, ExitCode.NOT_PERMITTED)
+    if not when_needed and not host.is_timer_enabled():
+        sentence = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
+        raise Failure(f"{sentence}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
+
+
+def _why_not(host: RebootHost, hours: Window | None) -> str | None:
+    if not host.needs_reboot():
+        return "this host does not need a reboot"
+    if hours is not None and not hours.contains(host.time()):
+        return "this host needs a reboot, but is outside its maintenance window"
+    return None
+
+
+def say_event(session: CommandSession, event: str, sentence: str) -> None:
+    if session.json:
+        session.printer.json({"event": event, "message": sentence})
+    elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
+        session.printer.lines([clean(sentence)])
+    with suppress(ReaderGone, Failure):  # An output error must not cancel the reboot.
+        session.printer.flush()
+
+
+def wait_for_turn(
+    host: RebootHost,
+    step: Callable[[], None],
+    say: Callable[[str, str], None],
+    seconds: int | None,
+    pause_s: float = _PAUSE_S,
+) -> str | None:
+    """Repeat `step` until it succeeds, and return None. After `seconds`, return why it has not."""
+    end = None if seconds is None else host.monotonic() + seconds
+    said = ""
+    while True:
+        try:
+            step()
+        except Postponed as reason:
+            if end is not None and host.monotonic() >= end:
+                return str(reason)
+            if str(reason) != said:
+                said = str(reason)
+                say("waits", said)
+        else:
+            return None
+        host.sleep(pause_s)
+
+
+def _show(session: CommandSession) -> None:
+    turn = turns.read(session, stale=True)
+    status: Status = fetch_status(session)  # type: ignore[assignment]
+    if session.json:
+        found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
+        session.printer.json({"turn": found})
+    elif turn is None:
+        session.printer.lines(["no reboot is in progress"])
+    else:
+        session.printer.lines([clean(turns.describe(turn, status))])

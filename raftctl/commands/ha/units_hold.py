@@ -1,0 +1,154 @@
+"""`raftctl units hold` and `raftctl units resume`: enter and leave maintenance mode.
+
+raftd/ha/agent/holds.py describes the protocol.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.ha.base import text
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.systemd.unit import service_for
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS
+from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
+
+CONFIRM_S = 10.0
+"""How long to wait for the holder's confirmation, unless --timeout is given."""
+_TTL_S = 60
+"""The TTL of a request's lease, so that the request expires if this command is killed."""
+
+
+@click.command(cls=Command, examples="raftctl units hold postgresql")
+@click.argument("unit", shell_complete=complete_units)
+@pass_session
+def hold(session: CommandSession, unit: str) -> None:
+    """Put UNIT into maintenance mode, which disables failover.
+
+    Until you run `raftctl units resume`, raftd does not start, stop or move UNIT. No other host
+    starts UNIT, even if raftd or the whole host is down. You can stop and start UNIT on its current
+    host with systemctl. `raftctl units` shows the service as held.
+    """
+    name = survey.unit_named(session, unit)
+    asked = _read(session, name) or _ask(session, name)
+    try:
+        found = _wait(session, name, lambda now: now.step in {SAVED, RESUMING})
+    finally:
+        is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
+    if found is None or is_withdrawn:
+        sentence = (
+            f"{name} is not held, because {asked.node} did not confirm the request. If its agent"
+            f" predates an upgrade, run `systemctl reload {service_for(name)}` there"
+        )
+        raise Failure(sentence, ExitCode.REFUSED)
+    if found.step == RESUMING:
+        sentence = f"{name} is being resumed: try again when {found.node} has confirmed that"
+        raise Failure(sentence, ExitCode.REFUSED)
+    if found.step != SAVED:
+        sentence = f"{found.node} has not yet saved the hold of {name}: run this command again"
+        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
+    _print(session, name, found.node, f"{name} is held on {found.node}", held=True)
+
+
+@click.command(cls=Command, examples="raftctl units resume postgresql")
+@click.argument("unit", shell_complete=complete_units)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Do not wait for confirmation from a failed host. Power that host off first.",
+)
+@pass_session
+def resume(session: CommandSession, unit: str, force: bool) -> None:
+    """End maintenance mode for UNIT, and re-enable failover.
+
+    The change takes effect when the host that holds UNIT confirms it. If UNIT is stopped on that
+    host, it is started.
+
+    With --force, another host can start UNIT immediately. If the original host is still running
+    UNIT, it then runs on two hosts (split-brain).
+    """
+    name = survey.unit_named(session, unit)
+    found = _read(session, name)
+    if found is None:
+        _print(session, name, _holder(session, name), f"{name} is not held", held=False)
+        return
+    node, sentence = found.node, f"{name} is no longer held"
+    while found is not None and not _begin_resuming(session, name, found):
+        found = _read(session, name)
+    if found is not None and force:
+        survey.do(session, calls.revoke(found.lease))
+        sentence += f". Make sure that {node} is powered off: it may still be running {name}"
+    elif found is not None and not _ends(session, name, found.lease):
+        sentence = (
+            f"{name} stays held until {node} confirms, which requires raftd and {service_for(name)}"
+            f" to be running there. If {node} has failed, power it off first, and then run"
+            f" `raftctl units resume --force {name}`"
+        )
+        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
+    _print(session, name, node, sentence, held=False)
+
+
+def _holder(session: CommandSession, name: str) -> str:
+    return survey.queue_of(name, survey.units(session))[0].node
+
+
+def _ask(session: CommandSession, name: str) -> Hold:
+    node = _holder(session, name)
+    asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
+    if _replace(session, name, None, asked):
+        return asked
+    return _read(session, name) or asked  # another administrator was faster
+
+
+def _begin_resuming(session: CommandSession, name: str, found: Hold) -> bool:
+    if found.step == ASKED:
+        return _replace(session, name, found, None)
+    return _replace(session, name, found, found._replace(step=RESUMING))
+
+
+def _ends(session: CommandSession, name: str, lease: int) -> bool:
+    last = _wait(session, name, lambda now: now.lease != lease)
+    return last is None or last.lease != lease
+
+
+def _read(session: CommandSession, name: str) -> Hold | None:
+    if (value := below(session, HOLDS).get(name)) is None:
+        return None
+    found = services.decode(Hold(), value)
+    if services.encode(found) != value:
+        raise Failure(f"the key {HOLDS}{name} was not written by this version of raftctl")
+    return found
+
+
+def _replace(session: CommandSession, name: str, old: Hold | None, new: Hold | None) -> bool:
+    key = f"{HOLDS}{name}"
+    same = Compare(key, absent=True) if old is None else Compare(key, value=services.encode(old))
+    change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
+    return survey.do(session, calls.txn(Txn([same], [change]))).succeeded
+
+
+def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
+    """Poll the hold until `is_done`, its deletion or the timeout, and return its last value."""
+    end = time.monotonic() + (session.timeout or CONFIRM_S)
+    while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
+        time.sleep(survey.POLL_S)
+    return found
+
+
+def _print(session: CommandSession, name: str, node: str, sentence: str, *, held: bool) -> None:
+    if session.json:
+        session.printer.json({"unit": name, "node": node, "held": held})
+    else:
+        session.printer.lines([text.clean(sentence)])

@@ -1,0 +1,127 @@
+"""`raftctl units prefer`: sets the preferred hosts of a service, and automatic failback.
+
+raftd.workloads.preferences ranks the hosts.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing import ttl
+from raftctl.parsing.completion import complete_members, complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.ha.base import text
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.formats import duration
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import fetch_status
+from raftd.ha.cluster.survey import Survey, do
+from raftd.ha.systemd import services
+from raftd.workloads import preferences
+from raftd.workloads.keys import PREFERENCES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import agent_of
+
+_EXAMPLES = """
+raftctl units prefer nginx node1 node2
+raftctl units prefer nginx node1 node2 --return-after 5m
+raftctl units prefer nginx --none
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("unit", shell_complete=complete_units)
+@click.argument("nodes", metavar="[NODE]...", nargs=-1, shell_complete=complete_members)
+@click.option(
+    "--return-after",
+    type=ttl.seconds,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Fail back automatically when a more preferred host has been eligible for this long.",
+)
+@click.option("--none", is_flag=True, help="Remove the preference.")
+@pass_session
+def prefer(
+    session: CommandSession, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
+) -> None:
+    """Set the preferred hosts of UNIT, and configure failback.
+
+    List the nodes in order of preference, highest first. The order applies at the next start or
+    failover. Unlisted hosts rank after the listed ones, as do drained hosts and hosts on which UNIT
+    has failed.
+
+    A running service fails back to a preferred host only with --return-after, and never in
+    maintenance mode or during a reboot. `raftctl units move` suspends failback until you run this
+    command again.
+    """
+    name = survey.unit_named(session, unit)
+    if none and (nodes or return_after):
+        raise click.UsageError("--none cannot be combined with NODE or --return-after.")
+    if not none and not nodes:
+        raise click.UsageError("Specify the nodes in order of preference, or --none.")
+    if twice := [each for each in nodes if nodes.count(each) > 1]:
+        raise click.UsageError(f"Specify each node only once: {twice[0]!r} is repeated.")
+    found, wanted = Survey(session), Preference(nodes, (return_after or 0) * 1000)
+    if not none or found.preference(name) == Preference():
+        _check(session, found, name, nodes)
+    key = f"{PREFERENCES}{name}"
+    change = Delete(key) if none else Put(key, preferences.encode(wanted))
+    do(session, calls.txn(Txn([], [change])))
+    if session.json:
+        has_changed = wanted != found.preference(name)
+        session.printer.json({"unit": name, "preference": as_json(wanted), "changed": has_changed})
+        return
+    lines = [f"{name} prefers {in_words(wanted)}"]
+    waiting = {each.node for each in found.units.get(name, ())}
+    if absent := [each for each in nodes if each not in waiting]:
+        lines.append(f"{agent_of(name)} is not currently running on {', '.join(absent)}")
+    session.printer.lines(map(text.clean, lines))
+
+
+def _check(session: CommandSession, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
+    """Raise Failure if the service or one of the nodes is unknown.
+
+    A unit that is installed on this host is accepted before it is elected, so that the preference
+    applies to its first start.
+    """
+    if name not in found.units and services.state(name, "LoadState") != "loaded":
+        sentence = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    members = {each["name"] for each in fetch_status(session)["members"]}
+    if strangers := [each for each in nodes if each not in members]:
+        sentence = (
+            f'member "{strangers[0]}" does not exist: run `raftctl members` to list the members'
+        )
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+
+
+def suspend_return(session: CommandSession, name: str, preference: Preference) -> None:
+    """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
+    key = f"{PREFERENCES}{name}"
+    put = Put(key, preferences.encode(preference._replace(suspended=True)))
+    do(session, calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
+
+
+def in_words(preference: Preference) -> str:
+    words = ", then ".join(preference.nodes) or "no host"
+    if preference.returns:
+        return f"{words}; it fails back after {duration(preference.return_after_ms)}"
+    return f"{words}; failback is suspended" if preference.suspended else words
+
+
+def command_for(name: str, preference: Preference) -> str:
+    """Return the command that sets this preference again."""
+    after = ttl.text(max(1, preference.return_after_ms // 1000))
+    return f"raftctl units prefer {name} {' '.join(preference.nodes)} --return-after {after}"
+
+
+def as_json(preference: Preference) -> dict[str, Any] | None:
+    if not preference.nodes:
+        return None
+    return preference._asdict() | {"return_after_ms": preference.return_after_ms or None}

@@ -1,0 +1,60 @@
+"""`raftctl units reset-failed`: makes hosts on which a set has failed eligible again."""
+
+from __future__ import annotations
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_members, complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.values import Compare, Put, Txn
+from raftd.ha.base import text
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import survey
+from raftd.workloads.keys import place_of
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+
+_EXAMPLES = """
+raftctl units reset-failed nginx          on all hosts
+raftctl units reset-failed nginx node2    only on node2
+"""
+
+
+@click.command("reset-failed", cls=Command, examples=_EXAMPLES)
+@click.argument("unit", shell_complete=complete_units)
+@click.argument("member", metavar="[NODE]", required=False, shell_complete=complete_members)
+@pass_session
+def reset_failed(session: CommandSession, unit: str, member: str | None) -> None:
+    """Make standbys on which UNIT has failed eligible again.
+
+    Run this after you have repaired a broken standby. The command itself neither starts nor stops
+    UNIT. It does not affect a standby that reports "cannot start" or a failing check, because
+    such a standby recovers automatically. It is not an error if no standby has failed.
+    """
+    name = survey.unit_named(session, unit)
+    queue = survey.queue_of(name, survey.units(session))
+    chosen = [each for each in queue if member in {None, each.node}]
+    if not chosen:
+        sentence = f"{member} has no agent for {name}: `raftctl units show {name}` lists the hosts"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    failed = [each for each in chosen if each.status in {Status.BROKEN, Status.FAILED}]
+    nodes = [each.node for each in failed if _reset(session, name, each)]
+    if session.json:
+        session.printer.json({"unit": name, "reset": nodes})
+    else:
+        lines = [f"{node} is eligible for {name} again" for node in nodes]
+        session.printer.lines(map(text.clean, lines or [f"no failure of {name} was reset"]))
+
+
+def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
+    """Overwrite the host's queue entry, and return whether it was still unchanged.
+
+    The other agents use the entry regardless of their release. The host's own agent treats the new
+    value as an instruction to reset its failures.
+    """
+    key = place_of(unit, host.lease)
+    change = Txn([Compare(key, value=host.state)], [Put(key, Status.WAITS, lease=host.lease)])
+    return survey.do(session, calls.txn(change)).succeeded

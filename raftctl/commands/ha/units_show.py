@@ -1,0 +1,132 @@
+"""`raftctl units show`: shows the set, the settings and the last move of an elected service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from raftctl.commands.ha import units_prefer
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.output.table import Cell, Column
+from raftctl.parsing.completion import complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.base import formats as words
+from raftd.ha.base import text
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.survey import Survey
+from raftd.ha.local import settings
+from raftd.ha.local.admission import judge, unsaved_sets
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import ask
+from raftd.ha.systemd.unit import check_loaded
+from raftd.ha.systemd.unit_set import Graph
+from raftd.workloads import services
+from raftd.workloads.keys import SERVICES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import Move
+
+_HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
+
+
+@click.command(cls=Command, examples="raftctl units show nginx")
+@click.argument("unit", shell_complete=complete_units)
+@pass_session
+def show(session: CommandSession, unit: str) -> None:
+    """Show UNIT's settings and the units that fail over with it.
+
+    The units that fail over together form a set. The set and its settings are read from this host's
+    files, so you can check them before you enable raftd-elect@UNIT. If the agent would reject the
+    set, or the cluster does not respond, the command prints the available information and then
+    fails with the reason.
+    """
+    name = survey.unit_named(session, unit)
+    found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
+    found["holder_ttl_ms"] = None
+    silence, preference = None, Preference()
+    try:
+        cluster = Survey(session)
+        candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
+        found["preference"] = units_prefer.as_json(preference)
+        found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
+        if candidates and not candidates[0].status.is_held:
+            lease = survey.leases(session).get(candidates[0].lease, {})
+            found["holder_ttl_ms"] = lease.get("ttl_ms")
+        if (value := below(session, SERVICES).get(name)) is not None:
+            found["last_move"] = services.decode(Move(), value)._asdict()
+    except Failure as failure:
+        silence = failure
+    try:
+        local, refusal = _on_this_host(name)
+    except Failure as failure:
+        raise silence or failure from None
+    found |= local
+    printer = session.printer
+    if session.json:
+        printer.json(found)
+    elif found["set"]:
+        rows = [[Cell(word) for word in each.values()] for each in found["set"]]
+        printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
+        printer.lines(
+            ["", *(text.clean(f"{head:<11}{line}") for head, line in _facts(found, preference))]
+        )
+    if (problem := refusal or silence) is not None:
+        printer.flush()
+        raise problem
+
+
+def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
+    """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
+    files = Files(name)
+    chosen = settings.load(name)
+    fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
+    graph = Graph(ask, files.hints())
+    check_loaded(name, graph[graph.real_name(name)].load)
+    others = {**files.other_sets(), **unsaved_sets(graph, files)}
+    members, refusal, *_ = judge(graph, name, others, fences=fences).tolerated(files)
+    names = [each.name for each in members]
+    margins = chosen.margins_for(names)
+    found: dict[str, Any] = {
+        "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
+        "ttl_ms": round(margins.ttl_s * 1000),
+        "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
+        "fence": margins.fences,
+        "max_crashes": crashes.most,
+        "crash_window_ms": round(crashes.window_s * 1000),
+        "check": None if check is None else _check(check, names),
+    }
+    return found, refusal
+
+
+def _check(check: settings.CheckSettings, units: list[str]) -> dict[str, Any]:
+    found = check._replace(standby=check.runs_on_standbys(units))._asdict()
+    for name in ("interval", "timeout", "grace"):
+        found[f"{name}_ms"] = round(found.pop(f"{name}_s") * 1000)
+    return found
+
+
+def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
+    ttl = words.duration(found["ttl_ms"])
+    if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
+        holder = found["hosts"][0]["node"]
+        ttl += f" ({holder} keeps its lease of {words.duration(held_ms)} until the set moves)"
+    yield "TTL", ttl
+    yield "Stop time", words.duration(found["stop_time_ms"])
+    if found["fence"]:
+        yield "Fence", "by watchdog"
+    if count := found["max_crashes"]:
+        yield "Crashes", f"fails over after {count} in {words.duration(found['crash_window_ms'])}"
+    if check := found["check"]:
+        where = ", also on standbys" if check["standby"] else ""
+        yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
+    if (hosts := found["hosts"]) is not None:
+        yield "Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in hosts) or "none"
+    if preference.nodes:
+        yield "Prefers", units_prefer.in_words(preference)
+    if (move := found["last_move"]) and move["before"]:
+        way = f"from {move['before']} to {move['node'] or 'no host yet'}"
+        yield "Last move", f"{words.moment(move['time_ms'])} {way}: {move['reason']}"

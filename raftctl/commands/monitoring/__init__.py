@@ -1,0 +1,1 @@
+"""Commands that show and explain the health of the cluster."""

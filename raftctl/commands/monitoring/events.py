@@ -1,0 +1,105 @@
+"""`raftctl events`: lists leader changes, service moves, restarts and disk problems."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+import click
+
+from raftctl.diagnosis.explain import leaders, moves, outages, records
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.formats import moment
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import survey
+from raftd.quantities import duration_s
+
+_EXAMPLES = """
+raftctl events --since 7d
+raftctl events -o json | jq 'select(.kind == "leader")'
+"""
+
+
+class _Line(NamedTuple):
+    time_ms: int
+    kind: str
+    node: str | None
+    text: str
+    term: int | None = None
+    code: str | None = None
+    unit: str | None = None
+    outage: dict[str, Any] | None = None
+
+    def is_after(self, time_ms: float) -> bool:
+        """Return whether the event ended at or after `time_ms`. Only outages have a duration."""
+        return self.time_ms + (self.outage["duration_ms"] if self.outage else 0) >= time_ms
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--since", metavar="DURATION", help="Show only recent events, such as the last 90min or 7d."
+)
+@pass_session
+def events(session: CommandSession, since: str | None) -> None:
+    """List leader changes, failovers, outages and restarts.
+
+    Events are listed oldest first. They include every move of a service, and every interval in
+    which a service ran on no host. Run `raftctl explain` for details about a term or a service.
+
+    The command does not require a quorum. Members whose events are missing are reported on standard
+    error.
+    """
+    try:
+        first_ms = 0 if since is None else (time.time() - duration_s(since)) * 1000
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--since") from None
+    found = records.fetch(session)
+    gaps = [f"the events of {node} are missing: it {why}" for node, why in found.missing.items()]
+    lines = list(_of_nodes(found))
+    try:
+        lines.extend(_of_units(session, found))
+    except Failure as failure:
+        gaps.append(f"the moves and outages of services are missing: {failure}")
+    lines = sorted((each for each in lines if each.is_after(first_ms)), key=lambda each: each[0])
+    printer = session.printer
+    if session.json:
+        for line in lines:
+            printer.json(line._asdict())
+    elif lines:
+        pairs = [(moment(each.time_ms), table.Cell(each.text)) for each in lines]
+        printer.lines(table.fields(pairs, printer.columns, printer.paint))
+    else:
+        printer.lines(["no events are recorded for this period"])
+    printer.flush()
+    for gap in gaps:
+        click.echo(f"raftctl: {clean(gap)}", err=True)
+
+
+def _of_units(session: CommandSession, found: records.Records) -> Iterator[_Line]:
+    known = moves.moves(session)
+    for move in known:
+        text = f"{move.unit} {move.way}: {move.reason}"
+        yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
+    elected = survey.elected(session)
+    now_ms = time.time_ns() // 1_000_000
+    for unit in sorted(elected.union(move.unit for move in known)):
+        for each in outages.outages(session, unit, found, is_elected=unit in elected):
+            text, outage = f"{unit} was down {each.in_words(now_ms)}", each.as_json(now_ms)
+            yield _Line(each.start_ms, "outage", each.previous, text, unit=unit, outage=outage)
+
+
+def _of_nodes(found: records.Records) -> Iterator[_Line]:
+    for event in found:
+        if text := records.sentence(event):
+            code = event.reason or None
+            yield _Line(event.time_ms, event.kind, event.node, text, event.term, code)
+    for change in leaders.changes(found):
+        what = (
+            f"{change.leader} is the leader in term {change.term}" if change.leader else "no leader"
+        )
+        text = f"{what}: {change.cause.text}"
+        yield _Line(change.time_ms, "leader", change.leader, text, change.term, change.cause.code)

@@ -1,0 +1,114 @@
+"""`raftctl explain`: reports why the leader changed, or why a service moved."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftctl.diagnosis.explain import leaders, records
+from raftctl.diagnosis.explain.services import explain_unit
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.formats import duration, moment
+from raftd.ha.cluster import survey
+
+_EXAMPLES = """
+raftctl explain           the last leader change
+raftctl explain 42        the election of term 42
+raftctl explain nginx     the last move of nginx.service
+"""
+_OUTAGES = 10
+"""The maximum number of outages in the text output, which shows the most recent ones."""
+Facts = list[tuple[str, str | None]]
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("what", metavar="[TERM|UNIT]", required=False, shell_complete=complete_units)
+@pass_session
+def explain(session: CommandSession, what: str | None) -> None:
+    """Explain why the leader changed or a service failed over.
+
+    Without an argument, the command explains the last leader change. With TERM, it explains the
+    election of that term; `raftctl events` lists the terms. With UNIT, it explains the last move of
+    that service.
+
+    The explanation is based on the event records of all reachable members, and states what could
+    not be determined. It does not require a quorum. Exits with status 5 if there is no record of
+    TERM or UNIT.
+    """
+    if what is None or (what.isdecimal() and len(what) <= 20):
+        found = _explain_term(session, None if what is None else int(what))
+        facts = _term_facts(found)
+    else:
+        found = explain_unit(session, survey.unit_named(session, what))
+        facts = _unit_facts(found)
+    printer = session.printer
+    if session.json:
+        printer.json(found)
+        return
+    facts += [("Seen", line) for line in found["evidence"]]
+    facts += [("Missing", f"{node} {why}") for node, why in found.get("missing", {}).items()]
+    facts += [("Not known", found["unknown"]), ("Next", found["remedy"])]
+    pairs = [(title, table.Cell(text)) for title, text in facts if text]
+    printer.lines(table.fields(pairs, printer.columns, printer.paint))
+
+
+def _explain_term(session: CommandSession, term: int | None) -> dict[str, Any]:
+    found = records.fetch(session)
+    changes = leaders.changes(found)
+    wanted = [each for each in changes if term in {None, each.term}]
+    if not wanted:
+        sentence = "no reachable node has recorded a leader"
+        if changes:
+            sentence += f" of term {term}: `raftctl events` lists the terms that had one"
+        else:
+            sentence += ": see `raftctl status`"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    cause = wanted[-1].cause
+    return wanted[-1]._asdict() | {
+        "cause": cause.text,
+        "code": cause.code,
+        "nodes": cause.nodes,
+        "unknown": cause.unknown or None,
+        "remedy": cause.remedy or None,
+        "missing": found.missing,
+    }
+
+
+def _term_facts(found: dict[str, Any]) -> Facts:
+    when = moment(found["time_ms"])
+    leader, outage = f"none known since {when}", None
+    if found["leader"]:
+        leader = f"{found['leader']} in term {found['term']}, elected {when}"
+    if (outage_ms := found["no_writes_ms"]) is not None:
+        outage = f"for about {f'{outage_ms} ms' if outage_ms < 1000 else duration(outage_ms)}"
+    elif found["leader"] and found["previous"]:
+        outage = "for an unknown time: too few nodes recorded both the start and the end"
+    before = found["previous"] and f"{found['previous']} in term {found['previous_term']}"
+    return [
+        ("Leader", leader),
+        ("Before", before),
+        ("Cause", found["cause"]),
+        ("No writes", outage),
+    ]
+
+
+def _unit_facts(found: dict[str, Any]) -> Facts:
+    where = f"runs on {found['runs_on']}" if found["runs_on"] else "is not reported as running"
+    move = f"{found['move']}, {moment(found['time_ms'])}" if found["move"] else "none is recorded"
+    cause, down_ms = found["cause"], found["down_ms"]
+    earlier = len(found["outages"]) - _OUTAGES
+    return [
+        ("Unit", f"{found['unit']} {where}"),
+        ("Last move", move),
+        ("Cause", f"on {found['previous']}: {cause}" if found["previous"] else cause),
+        ("Down", None if down_ms is None else f"for at least {duration(down_ms)}"),
+        ("Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in found["hosts"])),
+        ("Outages", f"{earlier} earlier ones: `raftctl events` lists all" if earlier > 0 else None),
+        *(("Outage", each["text"]) for each in found["outages"][-_OUTAGES:]),
+    ]

@@ -1,0 +1,90 @@
+"""`raftctl status`: shows the health of the cluster and its members."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import click
+
+from raftctl.diagnosis import check
+from raftctl.output import status_view
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster.session import fetch_status
+from raftd.ha.reboot import turns
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+_EXAMPLES = """
+raftctl status
+raftctl status --check      one line, for Nagios, Icinga or Checkmk
+raftctl status -o json | jq -r '.must_not_stop[]'
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--check",
+    "checks",
+    is_flag=True,
+    help="Act as a monitoring plugin: print one line, and set the exit status.",
+)
+@pass_session
+def status(session: CommandSession, checks: bool) -> int:
+    """Show the health of the cluster and its members.
+
+    \b
+    Can write     whether the cluster accepts writes, and if not, why
+    Leader        the leader, its term, and when it was elected
+    Tolerates     how many more voters can fail without losing the quorum
+    Safe to stop  which nodes you can stop now without losing the quorum
+
+    For each member, CONTACT is when it last responded, MATCH is the last log index known to match
+    the leader's, BEHIND is its replication lag in entries, and LOG is the index range of its log.
+
+    Without a quorum, the command shows this node's view of the cluster. The exit status is 0 if the
+    cluster accepts writes, and 4 if it does not.
+
+    With --check, the exit status is that of a Nagios, Icinga or Checkmk plugin:
+
+    \b
+    0  ok        there are no findings (see `raftctl doctor`)
+    1  warning   the cluster accepts writes, but there is a problem with a
+                 member, a service, a job, a reboot or a backup
+    2  critical  the cluster does not accept writes (even briefly, during a
+                 leader election), a service is not running on any host, or
+                 the local node does not respond
+    3  unknown   the local node cannot be queried, for example because
+                 permission is denied, or it cannot read the state of
+                 services and jobs
+    """
+    now_ms = time.time_ns() // 1_000_000
+    if checks:
+        return _check(session, now_ms)
+    answer = turns.warn(session, fetch_status(session), now_ms)
+    printer = session.printer
+    if session.json:
+        printer.json(answer)
+    else:
+        shape: Status = answer  # type: ignore[assignment]
+        printer.lines(status_view.lines(shape, printer.columns, printer.paint, now_ms))
+    return ExitCode.OK if answer["writable"] else ExitCode.NO_QUORUM
+
+
+def _check(session: CommandSession, now_ms: int) -> int:
+    try:
+        state, sentence = check.judge(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
+    except Failure as failure:
+        state, sentence = check.of_failure(failure)
+    except (LookupError, TypeError):
+        state, sentence = check.State.UNKNOWN, "the daemon sent an invalid response"
+    if session.json:
+        session.printer.json({"state": state.name.lower(), "reason": sentence})
+    else:
+        session.printer.lines([clean(f"RAFTD {state.name}: {sentence}")])
+    return state

@@ -1,0 +1,93 @@
+"""`raftctl top`: a live dashboard of members, rates, latencies, services and findings."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
+import click
+
+from raftctl.commands.monitoring.metrics import fetch
+from raftctl.diagnosis.top.trends import Rates, Reading, between
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.options import Command, pass_session
+from raftd import quantities
+from raftd.ha.base.failure import Failure
+
+_EXAMPLES = """
+raftctl top
+raftctl top --interval 10s --count 360 > last-hour.txt
+raftctl top -o json | jq .rates.commit_p99_ms
+"""
+
+
+def _interval(text: str) -> float:
+    try:
+        seconds = float(text)
+    except ValueError:
+        seconds = quantities.duration_s(text)  # click reports its ValueError
+    if not 0.1 <= seconds <= 3600:
+        raise click.BadParameter(f"{text!r} is not a duration from 100ms to 1h.")
+    return seconds
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.option(
+    "--interval",
+    type=_interval,
+    default="1s",
+    metavar="TIME",
+    help="Time between updates (default: 1s).",
+)
+@click.option(
+    "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then exit."
+)
+@pass_session
+def top(session: CommandSession, interval: float, count: int | None) -> None:
+    """Show a live dashboard of the cluster.
+
+    The dashboard shows members, load, latency, services and findings. Rates and latencies are
+    measured on the local node, except that entries/s counts the writes of the whole cluster. Each
+    sparkline has one column per update, and is scaled from 0 to PEAK.
+
+    The dashboard keeps working without a quorum and while the node restarts. Press q or Ctrl-C to
+    exit with status 0. Without a terminal, or with -o json, the command prints one update, unless
+    you specify --count.
+    """
+    printer, first = session.printer, Reading(fetch(session))
+    frames = islice(_frames(session, first, interval), count or 1)
+    with suppress(KeyboardInterrupt):
+        if session.json:
+            for reading, rates in frames:
+                units = [each._asdict() for each in reading.units()]
+                printer.json({"status": reading.status, "rates": rates._asdict(), "units": units})
+                printer.flush()
+            return
+        from raftctl.diagnosis.top import display  # noqa: PLC0415 - help and completion do not need rich
+
+        if printer.can_redraw and count is None:
+            display.live(printer, _readings(session, first), interval)
+        else:
+            display.printed(printer, frames)
+
+
+def _frames(
+    session: CommandSession, old: Reading, interval: float
+) -> Iterator[tuple[Reading, Rates]]:
+    while True:
+        time.sleep(interval)
+        new = Reading(fetch(session))
+        yield new, between(old, new)
+        old = new
+
+
+def _readings(session: CommandSession, first: Reading) -> Iterator[Reading | Failure]:
+    yield first
+    while True:
+        try:
+            yield Reading(fetch(session))
+        except Failure as failure:
+            session.close()
+            yield failure

@@ -1,0 +1,1 @@
+"""Commands for keys, locks, the Raft log and snapshots."""

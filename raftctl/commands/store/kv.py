@@ -1,0 +1,321 @@
+"""`raftctl kv`: the replicated key-value store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from types import MappingProxyType
+from typing import Any
+
+import click
+
+from raftctl.output import json_fields
+from raftctl.output.command_session import CommandSession
+from raftctl.output.listing import show
+from raftctl.parsing import arguments, ttl
+from raftctl.parsing.completion import complete_keys
+from raftctl.parsing.options import Group, exactly_one, pass_session
+from raftd.client.protocol import KV
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import document
+from raftd.ha.cluster import encoding
+from raftd.ha.cluster.call_errors import checked_reply
+
+_STEP = 10_000
+"""The maximum number of keys that one request deletes."""
+_EXAMPLES = """
+raftctl kv put app/mode blue
+raftctl kv get app/mode
+raftctl kv range app/
+raftctl kv cas app/mode --expect blue green
+raftctl kv history app/mode
+raftctl kv watch app/
+raftctl kv put app/logo --file logo.png
+"""
+_NOTES = """Keys and values are arbitrary bytes and need not be UTF-8. Put -- before an
+argument that starts with a dash. With --base64, keys and values are
+base64-encoded in both input and output.
+
+In JSON output, "key" and "value" are text if the bytes are valid UTF-8.
+Otherwise, or with --base64, the fields are "key_base64" and "value_base64".
+
+A revision is the index of the log entry that made the change. To inspect that
+entry, run `raftctl log show REVISION`."""
+
+_key = click.argument("key", shell_complete=complete_keys)
+_value = click.argument("value", required=False)
+_file = click.option("--file", type=click.Path(), help="Read the value from this file.")
+_revision = click.option(
+    "--revision",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Read the data as of revision N.",
+)
+_base64 = click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
+_stale = click.option(
+    "--stale",
+    is_flag=True,
+    help="Read this node's local data, which may be stale. Does not require a quorum.",
+)
+
+
+_LAZY = {
+    "cas": "raftctl.commands.store.kv_cas:cas",
+    "history": "raftctl.commands.store.kv_history:history",
+    "revert": "raftctl.commands.store.kv_history:revert",
+    "txn": "raftctl.commands.store.kv_txn:txn",
+    "watch": "raftctl.commands.store.kv_watch:watch",
+}
+
+
+class _Commands(Group):
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the command names, with the basic commands first."""
+        return sorted(super().list_commands(ctx), key=lambda name: name in _LAZY)
+
+
+@click.group(cls=_Commands, lazy=_LAZY, examples=_EXAMPLES, notes=_NOTES)
+def kv() -> None:
+    """Read and write the replicated key-value store."""
+
+
+@kv.command(
+    examples="""
+    raftctl kv put app/mode blue
+    raftctl kv put app/offset -- -5
+    raftctl kv put --ttl 30s host/web1 alive
+    raftctl kv put --held backup 42 backup/last monday
+    date | raftctl kv put app/started -
+    """
+)
+@_key
+@_value
+@_file
+@click.option(
+    "--ttl",
+    "lifetime",
+    type=ttl.seconds,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Delete the key after this time, such as 30s, 5min, 2h or 1d.",
+)
+@click.option(
+    "--held",
+    type=(str, click.IntRange(min=1)),
+    metavar="LOCK TOKEN",
+    help="Write only if LOCK is held with this fencing token.",
+)
+@_base64
+@pass_session
+def put(
+    session: CommandSession,
+    key: str,
+    value: str | None,
+    file: str | None,
+    lifetime: int | None,
+    held: tuple[str, int] | None,
+    base64: bool,
+) -> None:
+    """Set KEY to VALUE.
+
+    If VALUE or --file is -, the value is read unmodified from standard input. Pass secrets this
+    way, because other users of this host can see the command line of a running process.
+
+    With --ttl, the key expires a few seconds after the time that is printed, and never earlier. To
+    extend its lifetime, put the key again. That sets a new TTL, or removes the TTL if you omit
+    --ttl.
+
+    With --held, the key is set only if the lock is still held with TOKEN (see `raftctl lock`).
+    Otherwise the command exits with status 8.
+    """
+    exactly_one(VALUE=value, file=file)
+    parameters = _parameters(session, key, base64) | new_value(value, file, base64)
+    until: dict[str, int] = {}
+    words = ""
+    write = partial(_write, session, held)
+    if lifetime is None:
+        answer = write(parameters)
+    else:
+        answer, until, words = ttl.put(session, write, parameters, lifetime)
+    existed = answer["existed"]
+    outcome = "replaced" if existed else "new"
+    changed(session, answer["revision"], existed, outcome, until, words)
+
+
+def _write(
+    session: CommandSession, held: tuple[str, int] | None, parameters: dict[str, Any]
+) -> dict[str, Any]:
+    """Write the key and return a Put response. With `held`, use a transaction that checks it."""
+    if held is None:
+        return session.call(f"{KV}.Put", parameters, changes=True)
+    lock, token = held
+    put = {"put" if name == "key" else name: value for name, value in parameters.items()}
+    timeout = {"timeout_ms": put.pop("timeout_ms")}
+    name = encoding.wire(arguments.argument(lock, "LOCK", base64=False))
+    is_new = {"txn": {"compare": [{"key": put["put"], "absent": True}]}}
+    txn = {"compare": [{"key": name, "held": token}], "then": [is_new, put]}
+    answer = session.call(f"{KV}.Txn", txn | timeout, changes=True)
+    if not answer["succeeded"]:
+        sentence = f'nothing was changed: the lock "{lock}" is no longer held with token {token}'
+        raise Failure(sentence, ExitCode.COMPARE_FAILED)
+    existed = not answer["results"][0]["txn"]["succeeded"]
+    return {"revision": answer["revision"], "existed": existed}
+
+
+@kv.command(
+    examples="""
+    raftctl kv get app/mode
+    raftctl kv get app/mode --revision 42
+    raftctl kv get app/logo > logo.png
+    raftctl kv get app/mode -o json | jq .modified
+    """
+)
+@_key
+@_revision
+@_stale
+@click.option("--raw", is_flag=True, help="Print the value unmodified, even on a terminal.")
+@_base64
+@pass_session
+def get(
+    session: CommandSession, key: str, revision: int | None, stale: bool, raw: bool, base64: bool
+) -> None:
+    """Print the value of KEY.
+
+    The value is written unmodified to a pipe or a file. On a terminal, control characters are
+    escaped as \\xNN, and the output ends with a newline.
+
+    Unless you use --stale or --revision, the read is linearizable: it reflects every write that any
+    node acknowledged before the command started. Exits with status 5 if the key does not exist, or
+    if the history no longer includes the requested revision.
+    """
+    parameters = _parameters(session, key, base64) | {"stale": stale} | _at(revision)
+    item = session.call(f"{KV}.Get", parameters)["item"]
+    printer = session.printer
+    if session.json:
+        printer.json(json_fields.item_json(item, base64=base64))
+    elif base64:
+        printer.lines([encoding.wire(encoding.from_wire(item["value"]))])
+    elif raw or not printer.terminal:
+        printer.raw(encoding.from_wire(item["value"]))
+    else:
+        printer.lines([document(encoding.from_wire(item["value"])).removesuffix("\n")])
+
+
+@kv.command(
+    examples="""
+    raftctl kv delete app/mode
+    raftctl kv delete app/old/ --prefix
+    """
+)
+@_key
+@click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
+@_base64
+@pass_session
+def delete(session: CommandSession, key: str, prefix: bool, base64: bool) -> None:
+    """Delete KEY, or all keys with a prefix.
+
+    It is not an error if the key does not exist. To preview which keys --prefix would delete, run
+    `raftctl kv range`. To restore a deleted key, run `raftctl kv revert`.
+
+    More than 10,000 keys are deleted in several batches. If a batch fails after some keys have been
+    deleted, the command exits with status 9.
+    """
+    if prefix:
+        _delete_all(session, arguments.argument(key, "KEY", base64=base64))
+        return
+    answer = session.call(f"{KV}.Delete", _parameters(session, key, base64), changes=True)
+    existed = answer["deleted"] > 0
+    changed(session, answer["revision"], existed, "deleted" if existed else "did not exist")
+
+
+def _delete_all(session: CommandSession, prefix: bytes) -> None:
+    if not prefix:
+        raise click.UsageError("An empty KEY with --prefix would remove all keys.")
+    from raftd.client.deleting import Steps  # noqa: PLC0415 - the typed calls take long to load
+
+    steps = Steps(prefix, _STEP)
+    while (call := steps.next_call()) is not None:
+        try:
+            reply = session.call(call.method, call.within(session.seconds), changes=True)
+            with checked_reply():
+                steps.take(call.answer(reply))
+        except Failure as failure:
+            if not steps.deleted:
+                raise
+            raise Failure(steps.stopped_by(failure), ExitCode.OUTCOME_UNKNOWN) from failure
+    deleted, revision = steps.deleted, steps.revision
+    if session.json:
+        session.printer.json({"revision": revision, "deleted": deleted})
+    else:
+        keys = "1 key" if deleted == 1 else f"{deleted} keys"
+        session.printer.lines([f"revision {revision} ({keys} deleted)"])
+
+
+@kv.command(
+    "range",
+    examples="""
+    raftctl kv range app/
+    raftctl kv range --keys-only --limit 100
+    raftctl kv range app/ -o json | jq -r .key
+    """,
+)
+@click.argument("prefix", required=False, default="", shell_complete=complete_keys)
+@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="Show at most N keys.")
+@click.option("--keys-only", is_flag=True, help="Show only the keys, without their values.")
+@_revision
+@_stale
+@_base64
+@pass_session
+def range_(
+    session: CommandSession,
+    prefix: str,
+    limit: int | None,
+    keys_only: bool,
+    revision: int | None,
+    stale: bool,
+    base64: bool,
+) -> None:
+    """List keys that start with PREFIX, or all keys.
+
+    Keys are sorted in byte order. Unprintable bytes are escaped as \\xNN and a backslash as \\\\.
+    Long values are truncated on a terminal; -o json prints one complete object per line. A key with
+    a LEASE is deleted when that lease expires or is revoked.
+
+    More than 1000 keys are read in several requests, all at the same revision.
+    """
+    start = arguments.argument(prefix, "PREFIX", base64=base64)
+    from raftd.ha.cluster.keys import pages  # noqa: PLC0415 - the typed calls take long to load
+
+    found = pages(session, start, limit, {"stale": stale} | _at(revision))
+    show(session, found, keys_only=keys_only, base64=base64)
+
+
+def _parameters(session: CommandSession, key: str, base64: bool) -> dict[str, Any]:
+    return {
+        "key": encoding.wire(arguments.argument(key, "KEY", base64=base64)),
+        "timeout_ms": session.timeout_ms,
+    }
+
+
+def new_value(value: str | None, file: str | None, base64: bool) -> dict[str, str]:
+    return {"value": encoding.wire(arguments.value(value, file, base64=base64))}
+
+
+def changed(
+    session: CommandSession,
+    revision: int,
+    existed: bool,
+    outcome: str,
+    more: Mapping[str, int] = MappingProxyType({}),
+    words: str = "",
+) -> None:
+    """Print the result of a write. `more` is added to the JSON, and `words` to the text."""
+    if session.json:
+        session.printer.json({"revision": revision, "existed": existed, **more})
+    else:
+        session.printer.lines([f"revision {revision} ({outcome}){words}"])
+
+
+def _at(revision: int | None) -> dict[str, int]:
+    return {} if revision is None else {"revision": revision}

@@ -1,0 +1,246 @@
+"""`raftctl kv history` and `raftctl kv revert`: show and restore earlier versions of keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftctl.output import json_fields, table
+from raftctl.output.command_session import CommandSession
+from raftctl.output.printer import Printer
+from raftctl.output.table import Cell, Column
+from raftctl.parsing import arguments
+from raftctl.parsing.completion import complete_keys
+from raftctl.parsing.options import Command, pass_session
+from raftd.client.protocol import KV
+from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean, columns, cut, readable
+from raftd.ha.cluster import encoding, keys
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Event, Item
+
+_DEFAULT_COUNT = 20
+_HEADS = (
+    Column("REVISION", right=True),
+    Column("TIME"),
+    Column("WHO"),
+    Column("CHANGE"),
+    Column("KEY"),
+    Column("VALUE"),
+)
+
+
+@click.command(
+    cls=Command,
+    examples="""
+    raftctl kv history app/mode
+    raftctl kv history app/ -p -n 100
+    raftctl kv history app/mode -o json | jq .node
+    """,
+)
+@click.argument("key", shell_complete=complete_keys)
+@click.option("--prefix", is_flag=True, help="Show all keys that start with KEY.")
+@click.option("-p", "--patch", is_flag=True, help="Show each change as a diff.")
+@click.option(
+    "-n",
+    "--lines",
+    "count",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="Show the last N changes (default: 20).",
+)
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
+@pass_session
+def history(
+    session: CommandSession, key: str, prefix: bool, patch: bool, count: int | None, base64: bool
+) -> None:
+    """Show the change history of KEY, newest first.
+
+    Each line shows who changed the key, when, and how. A KEY that ends with / selects all keys with
+    that prefix.
+
+    The current version of a key is always available. Older versions are retained for
+    limits.history_days, or up to limits.history_bytes; see raftd.toml(5). Exits with status 5 if no
+    change of KEY is recorded.
+    """
+    name = arguments.argument(key, "KEY", base64=base64)
+    prefix = prefix or name.endswith(b"/")
+    parameters = {"key": encoding.wire(name), "prefix": prefix}
+    shown = 0
+    for events in keys.history_pages(
+        session, parameters, _DEFAULT_COUNT if count is None else count
+    ):
+        before = [_replaced(session, event) if patch else None for event in events]
+        if session.json:
+            for event, item in zip(events, before, strict=True):
+                session.printer.json(_as_json(event, item, patch=patch, base64=base64))
+        else:
+            lines = _table(session.printer, events, values=not patch, base64=base64)
+            session.printer.lines(lines[:1] if not shown else ())
+            for event, item, line in zip(events, before, lines[1:], strict=True):
+                session.printer.lines([line])
+                if patch:
+                    session.printer.lines(_differences(session.printer, event, item))
+        shown += len(events)
+    if not shown and not prefix and count != 0:
+        raise Failure(f'no change of the key "{readable(name)}" is recorded', ExitCode.NOT_FOUND)
+
+
+@click.command(
+    cls=Command,
+    examples="raftctl kv revert app/mode --to 42",
+)
+@click.argument("key", shell_complete=complete_keys)
+@click.option(
+    "--to",
+    "revision",
+    required=True,
+    type=click.IntRange(min=1),
+    metavar="REVISION",
+    help="Restore the value that KEY had as of this revision.",
+)
+@click.option("--base64", is_flag=True, help="Read KEY as base64.")
+@pass_session
+def revert(session: CommandSession, key: str, revision: int, base64: bool) -> None:
+    """Restore an earlier value of KEY.
+
+    The value is written as a new change, so the history is preserved. The command changes nothing
+    and exits with status 8 if the key is modified concurrently, or with status 5 if the key did not
+    exist as of REVISION.
+    """
+    name = encoding.wire(arguments.argument(key, "KEY", base64=base64))
+    old = _find(session, name, revision)
+    if old is None:
+        raise Failure(f"the key did not exist after revision {revision}", ExitCode.NOT_FOUND)
+    found = _find(session, name)
+    if found is not None and found["value"] == old["value"]:
+        _reverted(session, found["modified"], changed=False)
+        return
+    answer = session.call(
+        f"{KV}.Txn",
+        {
+            "compare": [{"key": name, "modified": 0 if found is None else found["modified"]}],
+            "then": [{"put": name, "value": old["value"]}],
+            "timeout_ms": session.timeout_ms,
+        },
+        changes=True,
+    )
+    if not answer["succeeded"]:
+        raise Failure(
+            "compare failed, nothing was changed: the key was modified concurrently; check"
+            " `raftctl kv history` before you try again",
+            ExitCode.COMPARE_FAILED,
+        )
+    _reverted(session, answer["revision"], changed=True)
+
+
+def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:
+    if session.json:
+        session.printer.json({"revision": revision, "changed": changed})
+    else:
+        outcome = "reverted" if changed else "has this value already"
+        session.printer.lines([f"revision {revision} ({outcome})"])
+
+
+def _find(session: CommandSession, key: str, revision: int | None = None) -> Item | None:
+    """Return the current item, or the item as of `revision`. Return None if it does not exist."""
+    asked: dict[str, Any] = {"prefix": key, "limit": 1, "timeout_ms": session.timeout_ms}
+    if revision is not None:
+        asked["revision"] = revision
+    items: list[Item] = session.call(f"{KV}.Range", asked)["items"]
+    return items[0] if items and items[0]["key"] == key else None
+
+
+def _replaced(session: CommandSession, event: Event) -> Item | None:
+    """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
+    if event["version"] == 1:
+        return None
+    try:
+        return _find(session, event["key"], event["revision"] - 1)
+    except Failure as failure:
+        if failure.code is ExitCode.NOT_FOUND:  # the earlier history has been trimmed
+            return None
+        raise
+
+
+def _value(event: Event) -> bytes | None:
+    value = event.get("value")
+    return None if value is None else encoding.from_wire(value)
+
+
+def _change(event: Event) -> str:
+    if event.get("value") is None:
+        return "deleted"
+    return "new" if event["version"] == 1 else "changed"
+
+
+def _change_in_words(event: Event) -> str:
+    if event.get("value") is None and event.get("lease"):
+        return f"lease {event['lease']} ended"
+    return _change(event)
+
+
+def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) -> dict[str, Any]:
+    value = _value(event)
+    found: dict[str, Any] = {
+        **json_fields.fields("key", encoding.from_wire(event["key"]), base64=base64),
+        **({} if value is None else json_fields.fields("value", value, base64=base64)),
+        "change": _change(event),
+    }
+    for name in ("revision", "created", "version", "lease", "uid", "client", "node", "time_ms"):
+        if event.get(name) is not None:
+            found[name] = event.get(name)
+    if patch and before is not None:
+        old = encoding.from_wire(before["value"])
+        found |= json_fields.fields("before", old, base64=base64)
+    return found
+
+
+def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool) -> list[str]:
+    """Return the header and one line for each event. On a terminal, values are truncated to fit."""
+    show = encoding.wire if base64 else readable
+    rows = [
+        [
+            str(event["revision"]),
+            formats.moment(event["time_ms"]) if event["time_ms"] else "-",
+            clean(formats.who(event["uid"], event["node"], event.get("client"))),
+            _change_in_words(event),
+            show(encoding.from_wire(event["key"])),
+            show(_value(event) or b""),
+        ]
+        for event in events
+    ]
+    used = sum(
+        max(columns(head.title), *(columns(row[number]) for row in rows)) + 2
+        for number, head in enumerate(_HEADS[:-1])
+    )
+    room = max(20, printer.columns - used)
+    cells = []
+    for *texts, value in rows:
+        shown = cut(value, room, printer.symbols.ellipsis) if printer.terminal else value
+        cells.append([Cell(text) for text in (*texts, *([shown] if values else []))])
+    widest = used + max(columns(row[-1]) for row in rows)
+    heads = _HEADS if values else _HEADS[:-1]
+    return table.render(heads, cells, widest + 20, printer.paint)
+
+
+def _differences(printer: Printer, event: Event, before: Item | None) -> list[str]:
+    """Return the change of the value as the lines of a unified diff."""
+    from difflib import unified_diff  # noqa: PLC0415 - rarely needed
+
+    if before is None and event["version"] != 1:
+        return ["  (the previous value is no longer available)"]
+    old = b"" if before is None else encoding.from_wire(before["value"])
+    new = _value(event) or b""
+    try:
+        lines = list(
+            unified_diff(old.decode().splitlines(), new.decode().splitlines(), lineterm="")
+        )[2:]
+    except UnicodeDecodeError:
+        return [f"  (not text: {formats.size(len(old))} before, {formats.size(len(new))} now)"]
+    looks = {"+": "good", "-": "bad", "@": "faint"}
+    return [printer.paint(clean(line), looks.get(line[0], "")) for line in lines]

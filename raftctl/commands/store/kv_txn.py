@@ -1,0 +1,197 @@
+"""`raftctl kv txn`: runs comparisons, writes and reads atomically, at one revision."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftctl.output import json_fields
+from raftctl.output.command_session import CommandSession
+from raftctl.output.listing import show
+from raftctl.parsing import arguments, txn_file
+from raftctl.parsing.completion import complete_keys
+from raftctl.parsing.options import Command, pass_session
+from raftd.client.protocol import KV
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import cut, readable
+from raftd.ha.cluster import encoding
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Item
+
+_NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
+format is that of io.raftd.KV.Txn, with text instead of base64:
+
+  {"compare": [{"key": "app/mode", "modified": 42}],
+   "then": [{"put": "app/mode", "value": "green"}, {"delete": "app/old"}],
+   "otherwise": [{"get": "app/mode"}]}
+
+A comparison has "key", "is" ("=", "!=", "<" or ">"), and one of "value",
+"version", "created", "modified", "lease", "held" and "absent"."""
+
+
+def _pairs(flag: str, metavar: str, text: str) -> Callable[[Any], Any]:
+    """Return a repeatable option that takes a key and a second argument."""
+    return click.option(
+        flag, nargs=2, multiple=True, metavar=metavar, help=text, shell_complete=complete_keys
+    )
+
+
+def _keys(flag: str, text: str, metavar: str = "KEY") -> Callable[[Any], Any]:
+    return click.option(
+        flag, multiple=True, metavar=metavar, help=text, shell_complete=complete_keys
+    )
+
+
+@click.command(
+    cls=Command,
+    notes=_NOTES,
+    examples="""
+    raftctl kv txn --if-revision a 42 --put a green --delete b
+    raftctl kv txn --if-absent owner --put owner me --else-get owner
+    raftctl kv txn changes.json
+    """,
+)
+@click.argument("file", required=False, type=click.Path())
+@_pairs("--if-value", "KEY VALUE", "Require that KEY has this value.")
+@_pairs("--if-revision", "KEY N", "Require that KEY was last modified at revision N.")
+@_keys("--if-absent", "Require that KEY does not exist.")
+@_keys("--if-exists", "Require that KEY exists.")
+@_pairs("--if-held", "LOCK TOKEN", "Require that LOCK is held with this fencing token.")
+@_keys("--get", "Read KEY, as it was before the changes.")
+@_pairs("--put", "KEY VALUE", "Set KEY to VALUE.")
+@_keys("--delete", "Delete KEY.")
+@_keys("--delete-prefix", "Delete all keys that start with PREFIX.", "PREFIX")
+@_keys("--else-get", "Read KEY if a comparison is false.")
+@_pairs("--else-put", "KEY VALUE", "Set KEY if a comparison is false.")
+@_keys("--else-delete", "Delete KEY if a comparison is false.")
+@click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
+@pass_session
+def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any) -> None:
+    """Compare, write and read keys in one atomic transaction.
+
+    The transaction is applied completely, at a single revision, or not at all. Specify the
+    comparisons and operations as options, or in a JSON FILE (- for standard input).
+
+    If a comparison is false, the command reports which one and exits with status 8. It exits with
+    status 1 if the transaction was applied but the results of its reads were lost.
+    """
+    if file is None:
+        parameters = _from_options(given, base64=base64)
+    elif any(given.values()):
+        raise click.UsageError("Specify either FILE or options, not both.")
+    else:
+        parameters = txn_file.read(file, base64=base64)
+    if not any(parameters.values()):
+        raise click.UsageError("Nothing to do: specify FILE, or options such as --put.")
+    asked = parameters | {"timeout_ms": session.timeout_ms}
+    answer = session.call(f"{KV}.Txn", asked, changes=True)
+    if session.json:
+        session.printer.json(_as_json(answer, base64=base64))
+    else:
+        _show(session, answer, base64=base64)
+    if lost := answer.get("results_lost"):
+        what = "the transaction" if answer["succeeded"] else "compare failed and the else branch"
+        raise Failure(
+            f"{what} was applied, but the results of its reads were lost: {lost}; do not repeat it",
+            ExitCode.FAILED,
+        )
+    if not answer["succeeded"]:
+        false = [parameters["compare"][number] for number in answer["failed"]]
+        sentences = "; ".join(_in_words(each) for each in false)
+        raise Failure(f"compare failed: {sentences}", ExitCode.COMPARE_FAILED)
+
+
+def _from_options(given: dict[str, Any], *, base64: bool) -> dict[str, list[Any]]:
+    def wire(word: str, name: str) -> str:
+        return encoding.wire(arguments.argument(word, name, base64=base64))
+
+    def operations(start: str) -> list[Any]:
+        gets = [{"get": wire(key, "KEY")} for key in given[f"{start}get"]]
+        puts = [
+            {"put": wire(key, "KEY"), "value": wire(value, "VALUE")}
+            for key, value in given[f"{start}put"]
+        ]
+        return [*gets, *puts, *({"delete": wire(key, "KEY")} for key in given[f"{start}delete"])]
+
+    prefixes = [wire(prefix, "PREFIX") for prefix in given["delete_prefix"]]
+    if not all(prefixes):
+        raise click.UsageError("An empty PREFIX would remove all keys.")
+    return {
+        "compare": [
+            *(
+                {"key": wire(key, "KEY"), "value": wire(value, "VALUE")}
+                for key, value in given["if_value"]
+            ),
+            *(
+                {"key": wire(key, "KEY"), "modified": _number("--if-revision", number)}
+                for key, number in given["if_revision"]
+            ),
+            *({"key": wire(key, "KEY"), "absent": True} for key in given["if_absent"]),
+            *({"key": wire(key, "KEY"), "is": ">", "version": 0} for key in given["if_exists"]),
+            *(
+                {"key": wire(key, "LOCK"), "held": _number("--if-held", number)}
+                for key, number in given["if_held"]
+            ),
+        ],
+        "then": [*operations(""), *({"delete": each, "prefix": True} for each in prefixes)],
+        "otherwise": operations("else_"),
+    }
+
+
+def _number(option: str, text: str) -> int:
+    if not text.isdecimal():
+        raise click.UsageError(f"Invalid value for '{option}': {text!r} is not a number.")
+    return int(text)
+
+
+def _in_words(compare: dict[str, Any]) -> str:
+    """Describe a comparison that was false."""
+    key = f'"{readable(encoding.from_wire(compare["key"]))}"'
+    subject = next(name for name in compare if name not in {"key", "is"})
+    sign, operand = compare.get("is", "="), compare[subject]
+    if subject == "absent":
+        return f"{key} exists" if sign == "=" else f"{key} does not exist"
+    if subject == "value":
+        shown = cut(readable(encoding.from_wire(operand)), 60, "...")
+        return f'the value of {key} is not {"" if sign == "=" else sign + " "}"{shown}"'
+    if (subject, sign, operand) == ("version", ">", 0):
+        return f"{key} does not exist"
+    if subject == "held":
+        return f"{key} is not held with token {operand}"
+    name = "revision" if subject == "modified" else subject
+    return f"the {name} of {key} is not {'' if sign == '=' else sign + ' '}{operand}"
+
+
+def _show(session: CommandSession, answer: dict[str, Any], *, base64: bool) -> None:
+    """Print the revision of the transaction and the keys that it read."""
+    session.printer.lines([f"revision {answer['revision']}"])
+    items = list(_items(answer))
+    show(session, [items] if items else [], base64=base64)
+
+
+def _items(answer: dict[str, Any]) -> Iterable[Item]:
+    for result in answer["results"]:
+        yield from result["items"]
+        if result.get("txn"):
+            yield from _items(result["txn"])
+
+
+def _as_json(answer: dict[str, Any], *, base64: bool) -> dict[str, Any]:
+    lost = answer.get("results_lost")
+    results = []
+    for result in answer["results"]:
+        items = [json_fields.item_json(item, base64=base64) for item in result["items"]]
+        found = {"items": items, "more": result["more"], "deleted": result["deleted"]}
+        if result.get("txn"):
+            found["txn"] = _as_json(result["txn"], base64=base64)
+        results.append(found)
+    return {
+        "succeeded": answer["succeeded"],
+        "revision": answer["revision"],
+        "failed": answer["failed"],
+        "results": results,
+    } | ({"results_lost": lost} if lost else {})

@@ -1,0 +1,210 @@
+"""`raftctl snapshot`: take, list, save, check and restore snapshots."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftctl.commands.store import download
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.output.table import Cell, Column
+from raftctl.parsing.options import Group, pass_session
+from raftd.client.errors import CallError
+from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
+from raftd.ha.base import formats
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.storage import backup
+from raftd.storage.backup import InvalidBackup
+
+_COLUMNS = (
+    Column("NODE"),
+    Column("ENTRIES"),
+    Column("TERM", right=True),
+    Column("SIZE", right=True),
+    Column("SHA-256"),
+)
+_EXAMPLES = """
+raftctl snapshot save /backup/raftd-$(date +%F)
+raftctl snapshot inspect /backup/raftd-2026-11-23
+sqlite3 /backup/raftd-2026-11-23 'select count(*) from items'
+"""
+_SAVE_WAIT_S, _TAKE_WAIT_S = 10.0, 1.0
+"""How long the node may try to catch up. A backup waits long enough for several elections."""
+
+
+@click.group(cls=Group, examples=_EXAMPLES)
+def snapshot() -> None:
+    """Back up and restore the cluster, and manage snapshots."""
+
+
+@snapshot.command(examples="raftctl snapshot take")
+@pass_session
+def take(session: CommandSession) -> None:
+    """Take a snapshot on this node now.
+
+    The node also takes a snapshot automatically whenever its log has grown enough. Taking a
+    snapshot does not block writes.
+    """
+    answer, _ = _take(session, _TAKE_WAIT_S)
+    if session.json:
+        session.printer.json({"snapshot": answer})
+        return
+    size = formats.size(answer["size"])
+    session.printer.lines([f"snapshot up to entry {answer['last_included_index']}, {size}"])
+
+
+def _take(session: CommandSession, wait_s: float) -> tuple[dict[str, Any], str | None]:
+    """Take a snapshot. Returns its description, and why it may be stale (None if it is current)."""
+    session.timeout = session.timeout or 3600.0
+    wait = {"timeout_ms": max(1, int(min(wait_s, session.timeout / 2) * 1000))}
+    try:
+        answer = session.call(f"{SNAPSHOTS}.Take", wait, changes=True)
+    except Failure as failure:
+        error = failure.__cause__
+        if not (isinstance(error, CallError) and error.name == INVALID_PARAMETER):
+            raise
+    else:
+        return answer["snapshot"], answer["stale_reason"]
+    # A daemon before 0.4.0 does not catch up in Take, but a linearizable read has that effect.
+    stale_reason = None
+    try:
+        session.call(f"{KV}.Range", {"limit": 1, **wait})
+    except Failure as failure:
+        if not isinstance(failure.__cause__, CallError):
+            raise
+        stale_reason = str(failure)
+    return session.call(f"{SNAPSHOTS}.Take", changes=True)["snapshot"], stale_reason
+
+
+@snapshot.command("list", examples="raftctl snapshot list")
+@pass_session
+def list_snapshots(session: CommandSession) -> None:
+    """List the snapshots stored on this node."""
+    found = session.call(f"{SNAPSHOTS}.List")["snapshots"]
+    if session.json:
+        session.printer.json({"snapshots": found})
+        return
+    if not found:
+        session.printer.lines(["no snapshot yet: the log still contains all entries"])
+        return
+    rows = [
+        [
+            Cell(each["node"]),
+            Cell(f"up to {each['last_included_index']}"),
+            Cell(str(each["last_included_term"])),
+            Cell(formats.size(each["size"])),
+            Cell(each["sha256"][:16]),
+        ]
+        for each in found
+    ]
+    printer = session.printer
+    printer.lines(table.render(_COLUMNS, rows, printer.columns, printer.paint))
+
+
+@snapshot.command(examples="raftctl snapshot save /backup/raftd-$(date +%F)")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option(
+    "--newest", is_flag=True, help="Save the most recent existing snapshot, which may be stale."
+)
+@pass_session
+def save(session: CommandSession, file: Path, newest: bool) -> None:
+    """Save a backup of the cluster's current state to FILE.
+
+    The backup contains every write that was acknowledged before this command started. If the node
+    cannot reach a quorum and catch up within 10 seconds, the command saves what the node has, warns
+    that the backup may be stale, and still exits with status 0. With `-o json`, check `stale`.
+
+    FILE must not exist, and appears only when the backup is complete. It is a SQLite database that
+    also records the cluster ID and the index of the last log entry. To create a new cluster from
+    the backup, run `raftctl snapshot restore`.
+    """
+    if file.exists():
+        raise Failure(f"{file} already exists; choose another name")
+    if newest:
+        stale_reason: str | None = "--newest omits the writes since the last snapshot"
+    else:
+        _, stale_reason = _take(session, _SAVE_WAIT_S)
+    about = download.fetch(session, file, None)
+    if stale_reason is not None:
+        warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
+        print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
+    if session.json:
+        staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
+        session.printer.json({"file": str(file), **about._asdict(), **staleness})
+        return
+    size = formats.size(about.size)
+    session.printer.lines(
+        [f"saved the state up to entry {about.last_included_index} to {file}, {size}"]
+    )
+
+
+@snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@pass_session
+def inspect(session: CommandSession, file: Path) -> None:
+    """Verify the integrity of the backup FILE, and describe it.
+
+    The command checks the entire file, and does not require a running node. Exits with status 1 if
+    FILE is corrupt or is not a backup.
+    """
+    try:
+        bar = download.Bar(file.stat().st_size)
+        about = backup.verify(file, bar.show)
+        bar.show(file.stat().st_size)
+    except InvalidBackup as error:
+        raise Failure(str(error)) from None
+    except OSError as error:
+        raise Failure(f"cannot read {file}: {error.strerror}") from None
+    if session.json:
+        session.printer.json({"file": str(file), "whole": True, **about._asdict()})
+        return
+    rows = [("File", Cell(f"{file}: whole"))]
+    rows += [(title, Cell(text)) for title, text in download.rows(about)]
+    session.printer.lines(table.fields(rows, session.printer.columns, session.printer.paint))
+
+
+@snapshot.command(examples="raftctl snapshot restore /backup/raftd-2026-11-23")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option("--config", type=click.Path(), help="The configuration file of this host's node.")
+@click.option(
+    "--members",
+    metavar="NAME=ADDRESS,...",
+    help="The members of the new cluster (default: those in FILE).",
+)
+@click.option(
+    "--first-index", metavar="N", help="The index that the restore on the first host printed."
+)
+@pass_session
+def restore(
+    session: CommandSession,
+    file: Path,
+    config: str | None,
+    members: str | None,
+    first_index: str | None,
+) -> None:
+    """Restore a cluster from the backup FILE (disaster recovery).
+
+    This runs `raftd restore`, which creates a new cluster from the backup. The node must be stopped
+    and have no data. Run the command on one host first; it prints the steps for the other hosts.
+
+    The exit statuses are those of raftd(8), for example 65 if FILE is corrupt or is not a backup.
+    """
+    del session
+    beside = Path(sys.argv[0]).absolute().with_name("raftd")
+    daemon = str(beside) if beside.exists() else shutil.which("raftd")
+    if daemon is None:
+        raise Failure("cannot restore the backup: the raftd executable was not found on this host")
+    chosen = ["--config", config] if config is not None else []
+    chosen += ["--members", members] if members is not None else []
+    chosen += ["--first-index", first_index] if first_index is not None else []
+    try:
+        os.execv(daemon, ["raftd", "restore", str(file), *chosen])  # noqa: S606 - our own
+    except OSError as error:
+        raise Failure(f"cannot run {daemon}: {error.strerror}") from None

@@ -1,0 +1,1 @@
+"""Interprets what the nodes report, for the monitoring commands."""

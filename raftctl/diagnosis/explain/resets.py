@@ -1,0 +1,29 @@
+"""Finds the hosts that were reset by their watchdog, from the history of the agents' reports."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import NamedTuple
+
+from raftctl.diagnosis.explain.moves import SEARCHED, history, text
+from raftd.ha.cluster.session import Session
+from raftd.workloads import agents
+from raftd.workloads.keys import AGENTS
+
+
+class Reset(NamedTuple):
+    """A watchdog reset of `node`'s host. `time_ms` comes from that host's clock."""
+
+    time_ms: int
+    node: str
+
+
+def resets(session: Session, unit: str, since: int) -> list[Reset]:
+    """Return the resets that the unit's agents first reported after revision `since`, oldest first.
+
+    An agent repeats its host's last reset in each report. Raises Failure."""
+    first: dict[Reset, int] = {}
+    for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
+        if time_ms := agents.decode(text(event.get("value"))).reset_ms:
+            first[Reset(time_ms, event["node"])] = event["revision"]
+    return sorted(each for each, revision in first.items() if revision > since)

@@ -1,0 +1,90 @@
+"""Explains the last move and the current state of an elected unit."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from raftctl.diagnosis.explain import leaders, moves, outages, records
+from raftctl.diagnosis.explain.resets import Reset, resets
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.formats import moment
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import Session
+from raftd.workloads.services import UNRECORDED
+
+_NEAR_MS = 300_000
+_MAX_NEAR = 5
+_RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
+
+
+def explain_unit(session: Session, unit: str) -> dict[str, Any]:
+    """Return the JSON object that `raftctl explain UNIT` prints. Raises Failure."""
+    known, found = moves.moves(session, unit), records.fetch(session)
+    hosts = survey.units(session, stale=True).get(unit, [])
+    if not known and not hosts:
+        sentence = f"no records for {unit}: run `raftctl units` to list the elected units"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    move = known[-1] if known else None
+    runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
+    failed = moves.failures(session, unit, move.since if move else 0)
+    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
+    suspects, unknown = set(failed), None
+    reset = resets(session, unit, move.since if move else 0)
+    evidence += [f"{moment(each.time_ms)} on {each.node}: {_RESET}" for each in reset]
+    suspects.update(each.node for each in reset)
+    was_reset = move is not None and any(_has_caused(each, move) for each in reset)
+    if move is not None and move.node and not (hosts and hosts[0].node == move.node):
+        unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
+        suspects.add(move.node)
+        evidence += _of_node(found, move.node, move.time_ms, 1 << 62)
+    elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
+        unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
+        suspects.add(move.previous)
+        around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
+        evidence += _of_node(found, move.previous, *around)
+    elif move is None and runs_on:
+        unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
+    journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
+    return {
+        "unit": unit,
+        "runs_on": runs_on,
+        "move": move and move.way,
+        "node": move and move.node,
+        "previous": move and move.previous,
+        "time_ms": move and move.time_ms,
+        "cause": _RESET if was_reset else move and move.reason,
+        "down_ms": move and move.down_ms,
+        "outages": _outages(session, unit, found),
+        "evidence": evidence,
+        "unknown": unknown,
+        "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
+        "hosts": [{"node": each.node, "state": each.state} for each in hosts],
+    }
+
+
+def _outages(session: Session, unit: str, found: records.Records) -> list[dict[str, Any]]:
+    is_elected, now_ms = unit in survey.elected(session), time.time_ns() // 1_000_000
+    return [
+        each.as_json(now_ms) | {"text": each.in_words(now_ms)}
+        for each in outages.outages(session, unit, found, is_elected=is_elected)
+    ]
+
+
+def _has_caused(reset: Reset, move: moves.Move) -> bool:
+    is_before = reset.time_ms <= move.time_ms
+    return reset.node == move.previous and move.reason == UNRECORDED and is_before
+
+
+def _of_node(found: records.Records, node: str, first_ms: int, last_ms: int) -> Iterator[str]:
+    """Yield what happened to the node in this time range. These events need not be the cause."""
+    if node in found.missing:
+        yield f"{node} {found.missing[node]}"
+    lines = [(each.time_ms, records.sentence(each)) for each in found.events.get(node, ())]
+    lines += [(c.time_ms, c.cause.text) for c in leaders.changes(found) if node in c.cause.nodes]
+    near = sorted((time, text) for time, text in lines if text and first_ms <= time <= last_ms)
+    for time_ms, text in near[-_MAX_NEAR:]:
+        yield f"{moment(time_ms)} {text}"

@@ -1,0 +1,129 @@
+"""Diagnoses a node on this host that does not respond.
+
+The node's files are checked with the daemon's own tools, `raftd check-config` and `raftd inspect`.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from shlex import quote
+from typing import TYPE_CHECKING
+
+from raftd.client.discovery import VARIABLE
+from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster.findings import CRITICAL, WARNING, make
+from raftd.ha.cluster.session import Session
+from raftd.ha.systemd import services
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Finding
+
+SYSTEM_DIRECTORY = Path("/etc/raftd")
+_PATIENCE_S = 60
+_FULL_BYTES = 16 << 20
+
+
+def configurations(session: Session) -> list[Path]:
+    """Return the configuration files of the nodes that the command line can refer to.
+
+    The list is empty if a socket was specified, because a socket does not identify a file."""
+    if session.socket or (not session.node and os.environ.get(VARIABLE)):
+        return []
+    own = Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "raftd")  # noqa: PTH111 - it never raises
+    files: list[Path] = []
+    for directory in (SYSTEM_DIRECTORY, own):
+        with suppress(OSError):
+            files += sorted(directory.glob(f"{session.node or '*'}.toml"))
+    return files
+
+
+def examine(file: Path, failure: Failure) -> Iterator[Finding]:
+    """Yield findings about the node that `file` configures, with causes before their effects.
+
+    `failure` is the error from the attempt to call the node."""
+    name, file = file.stem, file.absolute()
+    unit = f"raftd@{name}"
+    state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
+    if failure.code == ExitCode.NO_QUORUM or state == "active":
+        cause = f"the process exists, but is frozen, overloaded or blocked on disk I/O: {failure}"
+        yield make("node-silent", CRITICAL, name, cause, f"systemctl restart {quote(unit)}")
+        return
+    # Reading the data directory locks it, which would make a concurrent start fail.
+    yield from _files(name, file, reads_data=state not in {"activating", "deactivating"})
+    if state == "inactive":
+        cause, command = f"{unit} is stopped", f"systemctl start {quote(unit)}"
+    elif state:
+        cause, command = f"{unit} is {state}", f"journalctl -e -u {quote(unit)}"
+        if state == "failed":
+            cause = f"{unit} has failed ({services.state(unit, 'Result')})"
+            command = f"systemctl restart {quote(unit)}"
+        if line := services.last_line(unit):
+            cause += f"; last log line: {line}"
+    else:
+        cause, command = "the node is not running", f"raftd run --config {quote(str(file))}"
+    yield make("node-down", CRITICAL, name, cause, command)
+
+
+def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
+    try:
+        if file.parent == SYSTEM_DIRECTORY and os.geteuid() != 0:
+            yield make(
+                "not-checked", WARNING, name, "only root can check its files", "sudo raftctl doctor"
+            )
+            return
+        status, shown, error = _raftd("check-config", file)
+        if status:
+            yield make("config-invalid", CRITICAL, name, error, f"editor {quote(str(file))}")
+            return
+        rows = (line.partition(" ") for line in shown.splitlines())
+        settings = {key: value.strip() for key, _, value in rows}
+        directory = Path(settings["data_dir"])
+        if "own_keys" in settings and not (directory / "keys").exists():
+            place = settings.get("advertise", "").removeprefix("tls+tcp://")
+            cause = (
+                f"{directory} was wiped, or its disk is not mounted. If the data is lost, run"
+                f" `raftctl members remove {name}` and `raftctl members add {name} {place}` on"
+                " another member, and `raftd join` here"
+            )
+            yield make("data-lost", CRITICAL, name, cause, f"ls -la {quote(str(directory))}")
+        elif directory.exists():
+            yield from _data(name, directory, reads_data=reads_data)
+    except (OSError, subprocess.TimeoutExpired) as problem:
+        cause = f"its files could not be checked: {problem}"
+        yield make("not-checked", WARNING, name, cause, f"raftd check-config {quote(str(file))}")
+
+
+def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
+    path = quote(str(directory))
+    if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
+        cause = f"its disk has only {formats.size(free)} free"
+        yield make("disk-full", WARNING, name, cause, f"df -h {path}")
+    if reads_data and any(directory.iterdir()):
+        status, _, error = _raftd("inspect", directory)
+        if status == os.EX_DATAERR:
+            yield make("data-damaged", CRITICAL, name, error, f"raftd inspect {path}")
+        elif status:
+            yield make("not-checked", WARNING, name, error, f"raftd inspect {path}")
+
+
+def _raftd(command: str, path: Path) -> tuple[int, str, str]:
+    """Run `raftd COMMAND PATH`. Return its exit status, its output, and its errors as one line."""
+    places = (Path(sys.argv[0]).absolute().parent, os.environ.get("PATH", os.defpath), "/usr/sbin")
+    program = shutil.which("raftd", path=os.pathsep.join(map(str, places))) or "raftd"
+    done = subprocess.run(  # noqa: S603 - our own
+        [program, command, path],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="replace",
+        timeout=_PATIENCE_S,
+        check=False,
+    )
+    return done.returncode, done.stdout, "; ".join(done.stderr.splitlines())

@@ -1,0 +1,170 @@
+"""Lays out the screen of `raftctl top` to fit the terminal.
+
+All text is wrapped in `Text`, so that rich never interprets a name as markup.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from raftctl.diagnosis.top.trends import Rates, Reading
+from raftd.ha.base import formats
+from raftd.ha.base.text import clean, cut
+from raftd.ha.cluster import findings
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+BLOCKS, ASCII_BLOCKS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
+_GOOD, _WARNING, _BAD = "green", "yellow", "bold red"
+_TRENDS = (
+    "requests/s",
+    "unavailable/s",
+    "entries/s",
+    "CPU %",
+    "commit p99 ms",
+    "fsync p99 ms",
+    "loop p99 ms",
+)
+"""The labels of the fields of `Rates`, in the same order."""
+_BEFORE_SPARKLINE = 31
+_NAME_WIDTH = 44
+
+Row = tuple[str, Sequence[object]]
+"""A style, and the cells. The first row of a section is its heading."""
+
+
+def screen(reading: Reading, history: Sequence[Rates], size: tuple[int, int], blocks: str) -> Group:
+    width, height = size
+    sections = [
+        _members(reading.status, width // 4),
+        _trends(history, max(1, width - _BEFORE_SPARKLINE), blocks),
+        _units(reading),
+        _findings(reading.status),
+    ]
+    sections = [each for each in sections if each]
+    parts: list[RenderableType] = [_headline(reading.status), _sizes(reading)]
+    room = height - len(parts)
+    has_gaps = sum(map(len, sections)) + len(sections) <= room
+    for rows, lines in zip(sections, _share(room, [*map(len, sections)]), strict=True):
+        shown = rows if len(rows) <= lines else rows[: lines - 1]
+        parts += [Text()] * has_gaps + [_table(shown, width)]
+        if len(shown) < len(rows):
+            parts.append(_text(f"and {len(rows) - len(shown)} more", "dim"))
+    return Group(*parts)
+
+
+def without_daemon(reason: str) -> Group:
+    """Return the screen for a failed call. It omits the old figures, which would look current."""
+    return Group(Text(clean(reason), _BAD), _text("Retrying; press q to quit."))
+
+
+def sparkline(values: Sequence[float | None], blocks: str) -> str:
+    """Draw a sparkline scaled from 0 to the largest value. Only 0 gets the lowest block."""
+    most = max(filter(None, values), default=1.0)
+    return "".join(
+        " " if each is None else blocks[math.ceil(each / most * (len(blocks) - 1))]
+        for each in values
+    )
+
+
+def _share(room: int, wanted: list[int]) -> list[int]:
+    """Take lines from the longest sections until all fit."""
+    while sum(wanted) > room and max(wanted) > 2:
+        wanted[wanted.index(max(wanted))] -= 1
+    return wanted
+
+
+def _text(text: object, style: str = "") -> Text:
+    return Text(clean("-" if text is None else str(text)), style, no_wrap=True, overflow="crop")
+
+
+def _table(rows: Sequence[Row], width: int) -> Table:
+    """Build a table, cropping the columns on the right that do not fit into `width`."""
+    cells = [[_text(each, style) for each in row] for style, row in rows]
+    table = Table.grid()
+    for column in zip(*cells, strict=True):
+        if width > 0:
+            own = min(width, max(each.cell_len for each in column) + 2)
+            table.add_column(width=own, no_wrap=True, overflow="crop")
+            width -= own
+    for row in cells:
+        table.add_row(*row[: len(table.columns)])
+    return table
+
+
+def _headline(status: Status) -> Text:
+    line = _text(f"{time.strftime('%H:%M:%S')}  {status['node']}  ", "bold")
+    if not status["writable"]:
+        return line.append(_text(f"CANNOT WRITE: {status.get('reason')}", _BAD))
+    spare = status["failures_tolerated"]
+    line.append("can write", _GOOD)
+    line.append(clean(f"  leader {status.get('leader')}  term {status['term']}"))
+    return line.append(f"  tolerates {spare} failure{'' if spare == 1 else 's'}")
+
+
+def _sizes(reading: Reading) -> Text:
+    sizes = {
+        "memory": "process_resident_memory_bytes",
+        "data": "data_bytes",
+        "free": "disk_free_bytes",
+    }
+    parts = [
+        f"{word} {formats.size(int(reading.total(name)))}"
+        for word, name in sizes.items()
+        if reading.has(name)
+    ]
+    parts += [f"{n} {reading.total(n):.0f}" for n in ("watchers", "leases") if reading.has(n)]
+    return _text("  ".join([*parts, "q quits"]))
+
+
+def _members(status: Status, name_width: int) -> list[Row]:
+    rows: list[Row] = [("bold", ["MEMBER", "ROLE", "TERM", "APPLIED", "BEHIND", "UP", "VERSION"])]
+    for each in sorted(status["members"], key=lambda member: member["reachable"]):
+        role = each["role"] if each["reachable"] else "no answer"
+        uptime_ms = each.get("uptime_ms")
+        cells = [
+            cut(each["name"], name_width, "..."),
+            f"{role}, drained" if each.get("drained") else role,
+            *(each.get(field) for field in ("term", "applied_index", "behind")),
+            None if uptime_ms is None else formats.duration(uptime_ms),
+            each.get("version"),
+        ]
+        is_well = each["reachable"] and not each.get("problem")
+        rows.append((_BAD if not is_well else _GOOD if role == "leader" else "", cells))
+    return rows
+
+
+def _trends(history: Sequence[Rates], length: int, blocks: str) -> list[Row]:
+    rows: list[Row] = [("bold", ["THIS NODE", "   NOW", "  PEAK", ""])]
+    for name, values in zip(_TRENDS, zip(*history[-length:], strict=True), strict=True):
+        peak = max((each for each in values if each is not None), default=None)
+        rows.append(("", [name, _number(values[-1]), _number(peak), sparkline(values, blocks)]))
+    return rows
+
+
+def _number(value: float | None) -> str:
+    return "     -" if value is None else f"{value:6.{1 if 0 < value < 100 else 0}f}"
+
+
+def _units(reading: Reading) -> list[Row]:
+    rows: list[Row] = [("bold", ["UNIT", "STATE", "NODE", "STANDBYS"])]
+    for unit in reading.units():
+        style, state = ("", "running") if unit.running else (_BAD, "not running")
+        rows.append((style, [cut(unit.name, _NAME_WIDTH, "..."), state, unit.node, unit.standbys]))
+    return rows if rows[1:] else []
+
+
+def _findings(status: Status) -> list[Row]:
+    rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
+    for each in findings.of(status):
+        style = _BAD if each["severity"] == findings.CRITICAL else _WARNING
+        rows.append((style, [f"{each['code']}  {findings.sentence(each)}"]))
+    return rows if rows[1:] else [(_GOOD, ["No findings."])]

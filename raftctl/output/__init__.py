@@ -1,0 +1,1 @@
+"""Formats and prints the commands' results, as tables or as JSON."""

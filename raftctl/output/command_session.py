@@ -1,0 +1,19 @@
+"""`CommandSession`: the state of one raftctl invocation."""
+
+from __future__ import annotations
+
+from raftctl.output.printer import Printer
+from raftd.ha.cluster.session import Session
+
+
+class CommandSession(Session):
+    """A session that also has the command's output format and printer."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.output = "table"
+        self.printer = Printer()
+
+    @property
+    def json(self) -> bool:
+        return self.output == "json"

@@ -1,0 +1,31 @@
+"""Formats findings for display."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from raftctl.output import table
+from raftctl.output.table import Paint
+from raftd.ha.base.text import clean
+from raftd.ha.cluster.findings import CRITICAL
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Finding
+
+
+def look(finding: Finding) -> str:
+    return "bad" if finding["severity"] == CRITICAL else "strong"
+
+
+def lines(findings: Sequence[Finding], width: int, paint: Paint) -> list[str]:
+    """Format each finding as a paragraph. Commands are not wrapped, so that they can be copied."""
+    shown = []
+    for each in findings:
+        head = clean(f"{each['severity'].upper()} {each['code']} {each['subject']}")
+        blocks = " (blocks a reboot of this host)" if each["blocks_reboot"] else ""
+        where = f", on {host}" if (host := each.get("host")) else ""
+        shown += ["", paint(head, look(each)) + blocks]
+        shown += [f"  {line}" for line in table.wrap(clean(each["cause"]), max(20, width - 2))]
+        shown.append(clean(f"  Next{where}: {each['command']}"))
+    return shown[1:]

@@ -1,0 +1,28 @@
+"""Formats keys and values as JSON fields: as text if they are UTF-8, and otherwise as base64."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from raftd.ha.cluster.encoding import from_wire, wire
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Item
+
+
+def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:
+    """Return {name: text} for UTF-8, or {name_base64: ...} for other bytes or with `base64`."""
+    if not base64:
+        try:
+            return {name: data.decode()}
+        except UnicodeDecodeError:
+            pass
+    return {f"{name}_base64": wire(data)}
+
+
+def item_json(item: Item, *, base64: bool, keys_only: bool = False) -> dict[str, Any]:
+    key = fields("key", from_wire(item["key"]), base64=base64)
+    rest = {} if keys_only else fields("value", from_wire(item["value"]), base64=base64)
+    numbers = {name: item.get(name) for name in ("created", "modified", "version", "lease")}
+    numbers["revision"] = item["modified"]  # the field's original name, which scripts use
+    return {**key, **rest, **{name: number for name, number in numbers.items() if number}}

@@ -1,0 +1,201 @@
+"""Formats `raftctl status`: a summary of the cluster, followed by its members.
+
+At 80 columns, the members take two tables (replication and storage). On a wider terminal they take
+one. In a cluster restored from a backup, indexes have 14 digits, and 80 columns need three tables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from raftctl.output import findings_view, table
+from raftctl.output.printer import UNLIMITED
+from raftctl.output.table import Cell, Column, Paint, Row
+from raftd.ha.base import formats
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import findings
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Member, Status
+
+_Table = tuple[Sequence[Column], Sequence[Row]]
+_MEMBER = Column("MEMBER")
+_FOLLOWING = (
+    Column("ROLE"),
+    Column("CONTACT"),
+    Column("TERM", right=True),
+    Column("MATCH", right=True),
+    Column("BEHIND", right=True),
+)
+_LOG = (
+    Column("LOG", right=True),
+    Column("APPLIED", right=True),
+    Column("SNAPSHOT", right=True),
+)
+_PROCESS = (
+    Column("DISK", right=True),
+    Column("UP", right=True),
+    Column("VERSION"),
+)
+
+
+def lines(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
+    return [
+        *_head(status, width, paint, now_ms),
+        *_members(status, width, paint),
+        *_problems(status, width, paint),
+    ]
+
+
+def leader(status: Status, now_ms: int) -> str:
+    """Describe the leader, its term, and when it was elected."""
+    name = status.get("leader")
+    if name is None:
+        return f"none known to {status['node']}, in term {status['term']}"
+    text = f"{name} in term {status['term']}"
+    since = status.get("leader_since_ms")
+    if since is not None:
+        text += f", since {formats.moment(since)} ({formats.duration(now_ms - since)} ago)"
+    return text
+
+
+def contact(member: Member, asked: str) -> Cell:
+    """Return a cell that shows whether the member responds, and when it last did."""
+    if member["name"] == asked:
+        return Cell("this node")
+    age = member.get("last_contact_ms")
+    if member["reachable"]:
+        return Cell("yes" if age is None else f"{formats.duration(age)} ago")
+    return Cell("NO, never" if age is None else f"NO, {formats.duration(age)} ago", "bad")
+
+
+def role(member: Member) -> Cell:
+    name = member["role"]
+    membership = member.get("membership") or ("voter" if member["voter"] else "learner")
+    marks = [] if membership in {"voter", name} else [membership]
+    if member.get("drained"):
+        marks.append("drained")
+    look = {"leader": "strong", "unknown": "bad"}.get(name, "")
+    return Cell(f"{name} ({', '.join(marks)})" if marks else name, look)
+
+
+def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
+    quorum = f"a quorum is {status['quorum']} of {status['voters']} voters"
+    if status["writable"]:
+        writable = Cell("yes", "good")
+    else:
+        writable = Cell(f"NO: {status.get('reason') or 'the node reports no reason'}", "bad")
+    if status.get("joint"):
+        quorum += "; the membership is changing"
+    answers = [
+        ("Can write", writable),
+        ("Leader", Cell(leader(status, now_ms), "" if status.get("leader") else "bad")),
+        ("Tolerates", Cell(f"{tolerated(status)} ({quorum})")),
+        ("Safe to stop", _safe_to_stop(status)),
+        ("Seen by", Cell(f"{status['node']} ({status['role']})")),
+        ("Cluster", Cell(status["cluster_id"])),
+    ]
+    if not status["members"] or status.get("removed"):  # this node cannot know these answers
+        del answers[1:4]
+    if grace_ms := status.get("grace_ms"):
+        delay = f"up to {formats.duration(grace_ms)} slower than usual"
+        answers.append(("Failover", Cell(f"{delay}, after a restart or a change of voters")))
+    return table.fields(answers, width, paint)
+
+
+def tolerated(status: Status) -> str:
+    count = status["failures_tolerated"]
+    return f"{count or 'no'} more failure{'' if count == 1 else 's'}"
+
+
+def _safe_to_stop(status: Status) -> Cell:
+    if not status["writable"]:
+        return Cell("-")
+    needed = status["must_not_stop"]
+    if not needed:
+        return Cell("any one node")
+    others = [member["name"] for member in status["members"] if member["name"] not in needed]
+    free = f"only {' or '.join(others)}" if others else "no node"
+    return Cell(f"{free}: a quorum needs {', '.join(needed)}", "strong")
+
+
+def _members(status: Status, width: int, paint: Paint) -> list[str]:
+    members = status["members"]
+    if not members:
+        return []
+    names = [Cell(member["name"]) for member in members]
+    following = _FOLLOWING, [_following(member, status) for member in members]
+    log = _LOG, [_log(member) for member in members]
+    process = _PROCESS, [_process(member) for member in members]
+    two = [_joined(names, following), _joined(names, log, process)]
+    layouts = (
+        [_joined(names, following, log, process)],
+        two,
+        [_joined(names, each) for each in (following, log, process)],
+    )
+    room = 80 if width == UNLIMITED else width  # scripts count the columns of these tables
+    fitting = (each for each in layouts if all(table.fits(*part, room) for part in each))
+    lines = []
+    for heads, rows in next(fitting, two):
+        lines += ["", *table.render(heads, rows, width, paint)]
+    return lines
+
+
+def _joined(names: Sequence[Cell], *parts: _Table) -> _Table:
+    """Join the columns of all parts into one table, with the member names in the first column."""
+    heads = [_MEMBER, *(head for part, _ in parts for head in part)]
+    rows = zip(names, *(rows for _, rows in parts), strict=True)
+    return heads, [[name, *(cell for row in others for cell in row)] for name, *others in rows]
+
+
+def _following(member: Member, status: Status) -> Row:
+    term = member.get("term")
+    match, behind = member.get("match_index"), member.get("behind")
+    if not match and not member["reachable"]:
+        match = behind = None  # 0 only means that a new leader does not know it yet
+    return [
+        role(member),
+        contact(member, status["node"]),
+        Cell(_number(term), "bad" if term not in {None, status["term"]} else ""),
+        Cell(_number(match)),
+        Cell(_number(behind), "strong" if behind else ""),
+    ]
+
+
+def _log(member: Member) -> Row:
+    first, last = member.get("first_index"), member.get("last_index")
+    return [
+        Cell("-" if first is None or last is None else span(first, last)),
+        Cell(_number(member.get("applied_index"))),
+        Cell(_number(member.get("snapshot_index") or None)),
+    ]
+
+
+def _process(member: Member) -> Row:
+    disk, uptime = member.get("disk_used_bytes"), member.get("uptime_ms")
+    return [
+        Cell("-" if disk is None else formats.size(disk)),
+        Cell("-" if uptime is None else formats.duration(uptime)),
+        Cell(member.get("version") or "-"),
+    ]
+
+
+def span(first: int, last: int) -> str:
+    """Format a range of log indexes, or return "empty" if it ends before it starts."""
+    return f"{first}-{last}" if first <= last else "empty"
+
+
+def _number(value: int | None) -> str:
+    return "-" if value is None else str(value)
+
+
+def _problems(status: Status, width: int, paint: Paint) -> list[str]:
+    problems = [
+        (clean(each["subject"]), Cell(each["cause"], findings_view.look(each)))
+        for each in findings.of(status)
+        if not findings.is_about_writing(each)  # already shown in the first line
+    ]
+    if not problems:
+        return []
+    return ["", paint("Problems", "strong"), *table.fields(problems, width, paint)]

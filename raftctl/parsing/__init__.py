@@ -1,0 +1,1 @@
+"""Parses options, arguments and input files, and completes them in shells."""

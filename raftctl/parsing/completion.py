@@ -1,0 +1,175 @@
+"""Shell completion for members, keys and other names. It uses a short timeout and hides errors."""
+
+from __future__ import annotations
+
+import re
+from binascii import Error, a2b_base64, b2a_base64
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftd.client.protocol import KV, LEASES, NODE
+from raftd.ha.base.failure import Failure
+from raftd.workloads.keys import DISKS, JOBS, SERVICES
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+TIMEOUT_S = 0.5
+MAX_KEYS = 200
+
+
+def complete_members(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the cluster members that the local node knows."""
+    return _completed(ctx, start, _members)
+
+
+def complete_clients(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the clients of the etcd port."""
+    return _completed(ctx, start, _clients)
+
+
+def complete_keys(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the first MAX_KEYS keys that begin with `start`, each up to its next "/"."""
+    return _completed(ctx, start, _keys)
+
+
+def complete_locks(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the locks that are currently held."""
+    return _completed(ctx, start, _locks)
+
+
+def complete_files(
+    _ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Delegate the completion of file names to the shell."""
+    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
+
+    return [CompletionItem(start, type="file")]
+
+
+def complete_jobs(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the jobs that have run."""
+    return _completed(ctx, start, _jobs)
+
+
+def complete_disks(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Return the names of the replicated disks."""
+    return _completed(ctx, start, _disks)
+
+
+def complete_recorded_units(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of all units that were ever elected, including those without an agent."""
+    return _completed(ctx, start, _recorded_units)
+
+
+def complete_services(
+    _ctx: click.Context, _option: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of this host's systemd services."""
+    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
+
+    from raftd.ha.systemd import services  # noqa: PLC0415 - the same
+
+    return [CompletionItem(unit) for unit in services.names(start)]
+
+
+def complete_units(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the units that `raftctl units` shows."""
+    return _completed(ctx, start, _units)
+
+
+def _completed(
+    ctx: click.Context, start: str, find: Callable[[CommandSession, str], list[str]]
+) -> list[CompletionItem]:
+    session = ctx.ensure_object(CommandSession)
+    session.timeout = TIMEOUT_S
+    try:
+        found = find(session, start)
+    except (Failure, LookupError, TypeError, ValueError, Error):
+        return []  # a message would appear in the user's command line
+    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
+
+    return [CompletionItem(word) for word in found if _can_offer(word, start)]
+
+
+def _can_offer(word: str, start: str) -> bool:
+    """Return whether `word` is safe to offer as a completion of `start`.
+
+    Quoting does not protect every word. A leading "-" makes it an option, shells expand a leading
+    "~" or "=", and between backticks they remove one level of backslashes."""
+    if not word.startswith(start) or not word.isprintable() or (not start and word[:1] in "-~="):
+        return False
+    return not re.search(r"[`\ufffd]|\\(?!\w)", word[len(start) :])
+
+
+def _members(session: CommandSession, _start: str) -> list[str]:
+    answer = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})
+    return [member["name"] for member in answer["status"]["members"]]
+
+
+def _clients(session: CommandSession, _start: str) -> list[str]:
+    answer = session.call(f"{NODE}.ListClients", {"stale": True, "timeout_ms": session.timeout_ms})
+    return [client["name"] for client in answer["clients"]]
+
+
+def _keys(session: CommandSession, start: str) -> list[str]:
+    parameters: dict[str, Any] = {
+        "prefix": b2a_base64(start.encode(), newline=False).decode(),
+        "limit": MAX_KEYS,
+        "stale": True,  # needs no quorum, and outdated keys are harmless here
+        "timeout_ms": session.timeout_ms,
+    }
+    items = session.call(f"{KV}.Range", parameters)["items"]
+    texts = (a2b_base64(item["key"]).decode(errors="replace") for item in items)
+    return list(dict.fromkeys(_to_next_slash(text, len(start)) for text in texts))
+
+
+def _locks(session: CommandSession, _start: str) -> list[str]:
+    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
+    claims = session.call(f"{LEASES}.Locks", parameters)["claims"]
+    names = (a2b_base64(each["lock"]).decode(errors="replace") for each in claims)
+    # Hide raftd's internal locks; `raftctl units` shows them.
+    return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
+
+
+def _jobs(session: CommandSession, start: str) -> list[str]:
+    return [key.removeprefix(JOBS) for key in _keys(session, JOBS + start)]
+
+
+def _disks(session: CommandSession, start: str) -> list[str]:
+    return [key.removeprefix(DISKS) for key in _keys(session, DISKS + start)]
+
+
+def _recorded_units(session: CommandSession, start: str) -> list[str]:
+    keys = _keys(session, SERVICES + start)
+    return [key.removeprefix(SERVICES).removesuffix(".service") for key in keys]
+
+
+def _units(session: CommandSession, _start: str) -> list[str]:
+    from raftd.ha.cluster.survey import units  # noqa: PLC0415 - rarely needed
+
+    return [name.removesuffix(".service") for name in units(session, stale=True)]
+
+
+def _to_next_slash(text: str, begin: int) -> str:
+    end = text.find("/", begin)
+    return text if end < 0 else text[: end + 1]

@@ -1,0 +1,227 @@
+"""The global options that every raftctl command accepts, and the layout of the help.
+
+`Command` and `Group` accept the global options both before and after the command's name. If an
+option is given twice, the last value wins.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftd import quantities
+from raftd.client import discovery
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.cluster.session import DEFAULT_TIMEOUT
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+SETTINGS: dict[str, Any] = {"help_option_names": ["-h", "--help"], "max_content_width": 80}
+pass_session = click.make_pass_decorator(CommandSession, ensure=True)
+
+
+def _seconds(text: str) -> float:
+    try:
+        seconds = float(text)  # also 1e-3
+    except ValueError:
+        seconds = quantities.duration_s(text)  # click reports its ValueError
+    if not 0.001 <= seconds <= 86400:  # this form also rejects NaN
+        raise click.BadParameter(f"{text!r} is not a duration from 1ms to 1d.")
+    return seconds
+
+
+def _keep(ctx: click.Context, option: click.Parameter, value: Any) -> None:
+    if value is not None and option.name is not None:
+        setattr(ctx.ensure_object(CommandSession), option.name, value)
+
+
+def _complete_nodes(
+    _ctx: click.Context, _option: click.Parameter, incomplete: str
+) -> list[CompletionItem]:
+    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
+
+    return [CompletionItem(name) for name in discovery.nodes() if name.startswith(incomplete)]
+
+
+def _global_options() -> list[click.Option]:
+    return [
+        click.Option(
+            ["--node"],
+            metavar="NAME",
+            help="Connect to the node NAME on this host.",
+            shell_complete=_complete_nodes,
+            callback=_keep,
+            expose_value=False,
+        ),
+        click.Option(
+            ["--socket"],
+            metavar="PATH",
+            help=f"Connect to the node at this socket. [env: {discovery.VARIABLE}]",
+            type=click.Path(),
+            callback=_keep,
+            expose_value=False,
+        ),
+        click.Option(
+            ["-o", "--output"],
+            type=click.Choice(["table", "json"], case_sensitive=False),
+            help="Print a table (default), or one JSON object per line.",
+            callback=_keep,
+            expose_value=False,
+        ),
+        click.Option(
+            ["--timeout"],
+            type=_seconds,
+            metavar="TIME",
+            help=f"Time out after TIME (default: {DEFAULT_TIMEOUT:g}s).",
+            callback=_keep,
+            expose_value=False,
+        ),
+    ]
+
+
+class _WithGlobalOptions(click.Command):
+    """A command with the global options. `examples` and `notes` are shown after the options."""
+
+    def __init__(self, *args: Any, examples: str = "", notes: str = "", **kwargs: Any) -> None:
+        kwargs["context_settings"] = SETTINGS | kwargs.get("context_settings", {})
+        super().__init__(*args, **kwargs)
+        self._examples = examples
+        self._notes = notes
+        self._global = _global_options()
+        self.params.extend(self._global)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        shared = {id(option) for option in self._global}
+        own = [
+            param
+            for param in self.get_params(ctx)
+            if isinstance(param, click.Option) and id(param) not in shared
+        ]
+        if isinstance(self, click.Group):
+            self.format_commands(ctx, formatter)
+        for title, params in (("Options", own), ("Global options", self._global)):
+            records = [record for param in params if (record := param.get_help_record(ctx))]
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if self._examples:
+            with formatter.section("Examples"):
+                for line in self._examples.strip().splitlines():
+                    formatter.write(f"  {line.strip()}\n")
+        if self._notes:
+            formatter.write(f"\n{self._notes}\n")
+
+
+class Command(_WithGlobalOptions):
+    """A raftctl command without subcommands."""
+
+
+class WrapperCommand(Command):
+    """A command with the arguments NAME COMMAND...
+
+    Everything after the first word of COMMAND belongs to COMMAND, including options, with or
+    without "--"."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # the shell completes a word
+            return super().parse_args(ctx, args)
+        ctx.allow_interspersed_args = False  # options end at the next argument
+        before, rest = self._split(ctx, args)
+        if before[-1:] == ["--"]:
+            raise click.UsageError("NAME is missing: specify it before --.", ctx)
+        if rest:
+            name, *others = rest
+            between, command = self._split(ctx, others)
+            if between[-1:] == ["--"]:
+                between.pop()
+            args = [*before, *between, "--", name, *command]
+        return super().parse_args(ctx, args)
+
+    def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
+        """Split `args` into the leading options and the rest."""
+        parameters = self.get_params(ctx)
+        only_options = click.Command(
+            self.name,
+            params=[each for each in parameters if isinstance(each, click.Option)],
+            add_help_option=False,
+        )
+        _, rest, _ = only_options.make_parser(ctx).parse_args(list(args))
+        begin = len(args) - len(rest)
+        return args[:begin], args[begin:]
+
+
+class Group(_WithGlobalOptions, click.Group):
+    """A group of commands. `lazy` names modules and objects that are imported when needed.
+
+    Decorated commands are `Command`s.
+    """
+
+    command_class = Command
+    _lazy: Mapping[str, str]
+
+    def __init__(self, *args: Any, lazy: Mapping[str, str] | None = None, **kwargs: Any) -> None:
+        kwargs.setdefault("no_args_is_help", False)
+        super().__init__(*args, **kwargs)
+        self._lazy = lazy or {}
+
+    def main(self, *args: Any, **kwargs: Any) -> Any:
+        if "_RAFTCTL_COMPLETE" in os.environ:
+            from raftctl.parsing import shells  # noqa: PLC0415 - only when a shell asks
+
+            shells.register()
+        return super().main(*args, **kwargs)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and not self.invoke_without_command and not ctx.resilient_parsing:
+            click.echo(ctx.get_help(), err=True)
+            ctx.exit(ExitCode.USAGE)
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except KeyboardInterrupt:
+            ctx.exit(ExitCode.INTERRUPTED)  # click would print an empty line
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [*self._lazy, *self.commands]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name not in self._lazy:
+            return super().get_command(ctx, cmd_name)
+        module, _, name = self._lazy[cmd_name].partition(":")
+        command = getattr(import_module(module), name)
+        assert isinstance(command, click.Command)
+        return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name = args[0]
+        is_missing = not name.startswith("-") and self.get_command(ctx, name) is None
+        if is_missing and not ctx.resilient_parsing:  # not while the shell completes a word
+            from raftctl.parsing import slips  # noqa: PLC0415 - rarely needed
+
+            ctx.fail(slips.no_command(ctx.command_path, name, self.list_commands(ctx)))
+        return super().resolve_command(ctx, args)
+
+
+def exactly_one(**given: object) -> str:
+    """Return the name of the only argument that is not None or False. Raises click.UsageError."""
+    names = [name for name, value in given.items() if value is not None and value is not False]
+    if len(names) != 1:
+        ways = " or ".join(_spelled(name) for name in given)
+        raise click.UsageError(f"Specify exactly one of: {ways}.")
+    return names[0]
+
+
+def _spelled(name: str) -> str:
+    return name if name.isupper() else "--" + name.replace("_", "-")

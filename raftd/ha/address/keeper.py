@@ -1,0 +1,153 @@
+"""Adds a floating address to an interface, keeps it there, and announces it.
+
+Call `turn` at the start, whenever something may have changed, and at the time that it returns.
+The keeper removes the address at the lease's deadline. It adds the address again if the deadline
+advances, which happens if the agent was only delayed and this host still has the lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftd.ha.address.interface import Place
+from raftd.ha.address.kernel import Kernel, Link
+from raftd.ha.address.neighbours import Neighbours
+from raftd.ha.address.problem import CannotHave
+
+GAPS_S = (0.2, 0.8, 1, 3, 5, 20)
+"""The intervals between announcements. The first ones are short, because packets can be lost. The
+last interval repeats, because another host may have overwritten the neighbors' caches. It must be
+shorter than half of LIFETIME_S."""
+COMPLAINTS_S = 60
+"""The minimum interval between warnings about an address conflict."""
+RIVAL_S = 25
+"""A conflicting device is forgotten after this time. While present, it answers each probe."""
+PATIENCE_S = 5
+"""How long the interface may be down, for example while the network is restarted."""
+MOST_REMOVALS = 10
+"""The keeper gives up if the address is removed more often than this in quick succession."""
+LOOK_S = 0.5
+"""How often the deadline is read. A deadline can appear or move closer, and a timeout does not
+count the time during which the host is suspended."""
+WITHDRAWN_S = 0.05
+"""How often the deadline is read after it has passed."""
+
+
+class AddressMaintainer:
+    """Maintains one floating address. `time_left` returns the seconds until its deadline."""
+
+    def __init__(
+        self,
+        place: Place,
+        kernel: Kernel,
+        neighbours: Neighbours,
+        warn: Callable[[str], None],
+        time_left: Callable[[], float],
+    ) -> None:
+        self._ip = place.ip
+        self._place = place
+        self._kernel = kernel
+        self._neighbours = neighbours
+        self._warn = warn
+        self._time_left = time_left
+        self._due = 0.0
+        """When the address next needs attention, apart from its deadline."""
+        self._is_withdrawn = False
+        self._link: Link | None = None
+        """The link's state in the last turn, or None if it was down."""
+        self._patience_ends = 0.0
+        self.is_added = False
+        self._removals = 0
+        self._gap = 0
+        self._next_announcement = 0.0
+        self._next_complaint = 0.0
+        self.rivals: dict[bytes, float] = {}
+        """The MAC address of each other device that uses the address, and when it was last seen."""
+
+    def turn(self, now: float, *, has_news: bool = True) -> float:
+        """Do any work that is due, and return the time of the next turn.
+
+        `has_news` is False if neither the kernel nor a neighbor has reported anything. Raises
+        CannotHave and OSError."""
+        if has_news or now >= self._due:
+            self._due = self._keep(now)
+        if (left_s := self._time_left()) > 0:
+            return min(self._due, now + min(left_s, LOOK_S))
+        if not self._is_withdrawn:
+            self._kernel.withdraw(self._ip, self._place.interface)
+            self._is_withdrawn, self.is_added, self._due = True, False, now
+            self._warn(f"removed {self._ip}: the agent did not confirm the lock in time")
+        return now + WITHDRAWN_S
+
+    def _keep(self, now: float) -> float:
+        """Add, renew and announce the address as needed, and return when to do so again.
+
+        The deadline is checked directly before each action, because any call may be slow."""
+        owners = self._neighbours.owners()
+        link = self._kernel.link(self._place.interface)
+        if link is None or not link.is_up:
+            return self._wait(now, link)
+        if self._time_left() <= 0:
+            return now
+        was_missing = self._add(link)
+        if self._is_disputed(now, owners) or was_missing or link != self._link:
+            self._gap = 0
+            self._next_announcement = now
+        self._link = link
+        if now >= self._next_announcement:
+            self._announce(now, link)
+        return min([self._next_announcement, *(each + RIVAL_S for each in self.rivals.values())])
+
+    def _wait(self, now: float, link: Link | None) -> float:
+        if self._link is not None:
+            self._link = None
+            self._patience_ends = now + PATIENCE_S
+        if now >= self._patience_ends:
+            name = link.name if link else "the interface"
+            raise CannotHave(f"cannot assign {self._ip}: {name} is down")
+        return self._patience_ends
+
+    def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
+        """Record address conflicts, and return whether to restart the announcements.
+
+        This is true at most once in COMPLAINTS_S, or two hosts would answer each other forever."""
+        others = owners - self._kernel.macs() if owners - self.rivals.keys() else owners
+        heard = self.rivals | dict.fromkeys(others, now)
+        self.rivals = {mac: time for mac, time in heard.items() if now < time + RIVAL_S}
+        if now < self._next_complaint:
+            return False
+        if others:
+            macs = ", ".join(mac.hex(":") for mac in sorted(others))
+            self._warn(f"address conflict: another host uses {self._ip} (MAC address {macs})")
+            self._next_complaint = now + COMPLAINTS_S
+        return bool(others)
+
+    def _add(self, link: Link) -> bool:
+        """Add the address if it is missing, and return whether it was."""
+        try:
+            is_missing = self._kernel.add(*self._place)
+        except OSError as error:
+            raise CannotHave(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
+        if is_missing and self.is_added:
+            self._removals += 1
+            if self._removals > MOST_REMOVALS:
+                raise CannotHave(f"another program keeps removing {self._ip} from {link.name}")
+            self._warn(f"{self._ip} was removed from {link.name}, and has been added again")
+        if self._is_withdrawn:
+            self._warn(f"restored {self._ip}: this host still holds the lock")
+        self._is_withdrawn, self.is_added = False, True
+        return is_missing
+
+    def _announce(self, now: float, link: Link) -> None:
+        try:
+            if self._time_left() > 0:  # a renewal would add a missing address
+                self._kernel.renew(*self._place)
+            if self._time_left() > 0:
+                self._neighbours.announce(link)
+        except OSError as error:
+            self._warn(f"cannot announce {self._ip} on {link.name}: {error.strerror}")
+        self._next_announcement = now + GAPS_S[self._gap]
+        if self._gap < len(GAPS_S) - 1:
+            self._gap += 1
+        else:
+            self._removals = 0

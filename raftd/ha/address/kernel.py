@@ -1,0 +1,236 @@
+"""Reads and changes the addresses and interfaces of this host through rtnetlink(7).
+
+Each message has a header, a fixed part and attributes. The kernel answers each request with
+messages, of which the last one is DONE or ERROR (with 0 for success).
+"""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import os
+import re
+import socket
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftd.ha.address.name import Address, Network
+
+_ERROR, _DONE = 2, 3
+_GET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 20, 21, 22
+_REQUEST, _ACKNOWLEDGE, _DUMP = 0x1, 0x4, 0x300
+_REPLACE, _EXCLUSIVE, _CREATE = 0x100, 0x200, 0x400
+_LINK_CHANGES, _IPV4_CHANGES, _IPV6_CHANGES = 0x1, 0x10, 0x100
+_HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
+_LINK = struct.Struct("=BxHiII")  # family, hardware, index, flags, changed flags
+_ADDRESS = struct.Struct("=BBBBi")  # family, prefix length, flags, scope, index
+_ATTRIBUTE = struct.Struct("=HH")  # length, type
+_STATUS = struct.Struct("=i")
+_LINK_MAC, _LINK_NAME, _LINK_FAMILIES = 1, 3, 26
+_IPV6_SETTINGS = 2
+_PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
+_UP_AND_RUNNING = 0x1 | 0x40
+_NO_DETECTION = 0x2
+_US = b"\x72"
+"""Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
+
+LIFETIME_S = 60
+"""The kernel removes the address if it is not renewed for this long. This is the last resort if a
+failed disk or an overloaded host keeps every process from removing the address after a failover."""
+
+
+class Link(NamedTuple):
+    name: str
+    is_up: bool
+    """The interface is administratively up and has a carrier (IFF_UP and IFF_RUNNING)."""
+    mac: bytes
+    is_router: bool = False
+    """The interface forwards IPv6 packets."""
+
+
+class Assigned(NamedTuple):
+    """An address of this host."""
+
+    ip: Address
+    network: Network
+    interface: int
+    """The interface index."""
+    is_floating: bool
+    """This program added the address."""
+
+
+class Kernel:
+    def __init__(self) -> None:
+        self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+        self._changes = socket.socket(
+            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
+        )
+        self._changes.bind((0, _LINK_CHANGES | _IPV4_CHANGES | _IPV6_CHANGES))
+
+    def close(self) -> None:
+        self._requests.close()
+        self._changes.close()
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable from any address or link change until
+        `forget_changes` is called."""
+        return self._changes.fileno()
+
+    def forget_changes(self) -> None:
+        while True:
+            try:
+                self._changes.recv(1)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:  # the queue of changes overflowed
+                    raise
+
+    def index(self, name: str) -> int | None:
+        """Return the index of the interface with this name or alternative name, or None."""
+        try:
+            return socket.if_nametoindex(name)
+        except OSError:
+            return None
+
+    def link(self, index: int) -> Link | None:
+        try:
+            (found,) = self._links(index)
+        except OSError as error:
+            if error.errno == errno.ENODEV:
+                return None
+            raise
+        return found
+
+    def macs(self) -> set[bytes]:
+        """Return the MAC addresses of all interfaces."""
+        return {link.mac for link in self._links()}
+
+    def addresses(self) -> list[Assigned]:
+        found: list[Assigned] = []
+        for message in self._request(_GET_ADDRESS, _DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
+            _, length, _, _, index = _ADDRESS.unpack_from(message)
+            attributes = dict(_attributes(message, _ADDRESS.size))
+            if _PEER in attributes:
+                peer = ipaddress.ip_address(attributes[_PEER])
+                ip = ipaddress.ip_address(attributes.get(_LOCAL, attributes[_PEER]))
+                network = ipaddress.ip_network((peer, length), strict=False)
+                found.append(Assigned(ip, network, index, _is_ours(attributes)))
+        return found
+
+    def add(self, ip: Address, index: int, length: int) -> bool:
+        """Add a floating address. Return False if the interface already has it.
+
+        An IPv6 address is usable immediately, because duplicate address detection is disabled. It
+        is marked as deprecated, so that the host does not use it for outgoing connections, which
+        would break when the address moves.
+        """
+        try:
+            self._request(_NEW_ADDRESS, _CREATE | _EXCLUSIVE, _floating(ip, index, length))
+        except FileExistsError:
+            return False
+        return True
+
+    def renew(self, ip: Address, index: int, length: int) -> None:
+        """Reset the lifetime of the address, which the kernel would remove after LIFETIME_S."""
+        self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, length))
+
+    def remove(self, address: Assigned) -> None:
+        ip, network, index, _ = address
+        self._request(_DELETE_ADDRESS, 0, _about(ip, index, network.prefixlen))
+
+    def withdraw(self, ip: Address, index: int | None = None) -> None:
+        """Remove a floating address from one interface or from all, if it is there."""
+        for each in self.addresses():
+            if each.ip == ip and each.is_floating and index in {None, each.interface}:
+                try:
+                    self.remove(each)
+                except OSError as error:
+                    if error.errno != errno.EADDRNOTAVAIL:  # the agent has just removed it
+                        raise
+
+    def _links(self, index: int = 0) -> Iterator[Link]:
+        """Yield the link with this index, or all links if `index` is 0."""
+        request = _LINK.pack(0, 0, index, 0, 0)
+        for message in self._request(_GET_LINK, 0 if index else _DUMP, request):
+            flags = _LINK.unpack_from(message)[3]
+            attributes = dict(_attributes(message, _LINK.size))
+            yield Link(
+                attributes[_LINK_NAME].rstrip(b"\0").decode(errors="replace"),
+                flags & _UP_AND_RUNNING == _UP_AND_RUNNING,
+                attributes.get(_LINK_MAC, b""),
+                _forwards(attributes.get(_LINK_FAMILIES, b"")),
+            )
+
+    def _request(self, kind: int, flags: int, body: bytes) -> list[bytes]:
+        """Send a request and return the responses. Raises OSError if the kernel rejects it."""
+        flags |= _REQUEST | _ACKNOWLEDGE
+        self._requests.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
+        answers: list[bytes] = []
+        while True:
+            data = self._requests.recv(1 << 16)
+            while data:
+                length, kind, _, _, _ = _HEADER.unpack_from(data)
+                body = data[_HEADER.size : length]
+                data = data[_padded(length) :]
+                if kind in {_ERROR, _DONE}:
+                    (status,) = _STATUS.unpack_from(body)
+                    if status != 0:
+                        raise OSError(-status, os.strerror(-status))
+                    return answers
+                answers.append(body)
+
+
+def _forwards(families: bytes) -> bool:
+    """Return whether a link forwards IPv6 packets, which is the first of its IPv6 settings.
+
+    The setting is read through netlink, because the service's sandbox hides /proc/sys."""
+    ipv6 = dict(_attributes(families, 0)).get(socket.AF_INET6, b"")
+    return any(dict(_attributes(ipv6, 0)).get(_IPV6_SETTINGS, b"")[:4])
+
+
+def _is_ours(attributes: dict[int, bytes]) -> bool:
+    """Return whether this program added the address.
+
+    On kernels that are too old to store the mark, the short lifetime identifies the address."""
+    if _MADE_BY in attributes or _LIFETIMES not in attributes or _keeps_marks():
+        return attributes.get(_MADE_BY) == _US
+    valid_s: int = struct.unpack_from("=II", attributes[_LIFETIMES])[1]
+    return valid_s <= LIFETIME_S
+
+
+def _keeps_marks() -> bool:
+    return [*map(int, re.findall(r"\d+", os.uname().release)[:2])] >= [5, 18]
+
+
+def _floating(ip: Address, index: int, length: int) -> bytes:
+    is_ipv4 = ip.version == 4
+    lifetimes = struct.pack("=IIII", LIFETIME_S if is_ipv4 else 0, LIFETIME_S, 0, 0)
+    return (
+        _about(ip, index, length, 0 if is_ipv4 else _NO_DETECTION)
+        + _attribute(_MADE_BY, _US)
+        + _attribute(_LIFETIMES, lifetimes)
+    )
+
+
+def _about(ip: Address, index: int, length: int, flags: int = 0) -> bytes:
+    family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
+    fixed = _ADDRESS.pack(family, length, flags, 0, index)
+    return fixed + _attribute(_LOCAL, ip.packed) + _attribute(_PEER, ip.packed)
+
+
+def _attribute(kind: int, value: bytes) -> bytes:
+    length = _ATTRIBUTE.size + len(value)
+    return _ATTRIBUTE.pack(length, kind) + value + bytes(_padded(length) - length)
+
+
+def _attributes(message: bytes, offset: int) -> Iterator[tuple[int, bytes]]:
+    while offset < len(message):
+        length, kind = _ATTRIBUTE.unpack_from(message, offset)
+        yield kind & 0x3FFF, message[offset + _ATTRIBUTE.size : offset + length]
+        offset += _padded(length)
+
+
+def _padded(length: int) -> int:
+    return (length + 3) & ~3

@@ -1,0 +1,140 @@
+"""Announces to the local network which MAC address a floating address belongs to.
+
+Each announcement also probes for another host that has the address, and `owners` reads the replies.
+IPv4 uses ARP (RFC 826, RFC 5227), and IPv6 uses Neighbor Discovery (RFC 4861).
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from array import array
+
+from raftd.ha.address.kernel import Link
+from raftd.ha.address.name import Address
+
+_ARP = struct.Struct("!HHBBH6s4s6s4s")
+_ARP_PROTOCOL = 0x0806
+_REQUEST, _REPLY = 1, 2
+_ICMP = struct.Struct("!BBHI16sBB6s")
+_SOLICITATION, _ADVERTISEMENT = 135, 136
+_ROUTER, _OVERRIDE = 0x80000000, 0x20000000
+_SENDERS_MAC, _TARGETS_MAC = 1, 2
+_SOLICITED_NODE = int(ipaddress.IPv6Address("ff02::1:ff00:0"))
+_SO_ATTACH_FILTER, _ICMPV6_FILTER = 26, 1
+
+Packets = list[tuple[bytes, tuple[object, ...]]]
+"""Packets with their destination addresses."""
+
+
+class Neighbours:
+    def __init__(self, ip: Address, link: Link) -> None:
+        self._ip = ip
+        if ip.version == 4:
+            self._socket = _open_arp(ip, link)
+            self._packets, self._owner = arp_packets, arp_owner
+        else:
+            self._socket = _open_icmp(link)
+            self._packets, self._owner = icmp_packets, icmp_owner
+        self._socket.setblocking(False)
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable when `owners` may have packets to process."""
+        return self._socket.fileno()
+
+    def announce(self, link: Link) -> None:
+        """Announce the address, unless the link is not Ethernet. Raises OSError."""
+        if len(link.mac) == 6:
+            for packet, receiver in self._packets(self._ip, link):
+                self._socket.sendto(packet, receiver)
+
+    def owners(self) -> set[bytes]:
+        """Return the MAC addresses that have claimed the address since the last call."""
+        found = set[bytes]()
+        while True:
+            try:
+                packet = self._socket.recv(2048)
+            except OSError:  # there is no other packet, or the link is down
+                return found
+            if mac := self._owner(self._ip, packet):
+                found.add(mac)
+
+
+# ---- IPv4
+
+
+def arp_packets(ip: Address, link: Link) -> Packets:
+    """Return a gratuitous ARP request and reply (some systems accept only one), and a probe."""
+    everybody = (link.name, _ARP_PROTOCOL, 0, 0, b"\xff" * 6)
+    return [
+        (_ARP.pack(1, 0x0800, 6, 4, kind, link.mac, sender, target, ip.packed), everybody)
+        for kind, sender, target in (
+            (_REQUEST, ip.packed, link.mac),
+            (_REPLY, ip.packed, link.mac),
+            (_REQUEST, bytes(4), bytes(6)),
+        )
+    ]
+
+
+def arp_owner(ip: Address, packet: bytes) -> bytes:
+    """Return the MAC address that the ARP packet gives for `ip`, or empty bytes."""
+    if len(packet) < _ARP.size:
+        return b""
+    *_, mac, sender, _, _ = _ARP.unpack_from(packet)
+    return mac if sender == ip.packed else b""
+
+
+def _open_arp(ip: Address, link: Link) -> socket.socket:
+    """Open a socket that receives only the ARP packets whose sender is `ip`.
+
+    Without the filter, every ARP packet in the network would wake this process."""
+    instructions = (
+        (0x20, 0, 0, 14),  # load the sender's address
+        (0x15, 0, 1, int(ip)),  # skip the next instruction if it is another one
+        (0x06, 0, 0, 0xFFFF),  # accept the packet
+        (0x06, 0, 0, 0),  # drop it
+    )
+    program = array("B", b"".join(struct.pack("=HBBI", *each) for each in instructions))
+    where, _ = program.buffer_info()
+    opened = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0)
+    opened.setsockopt(
+        socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), where)
+    )
+    opened.bind((link.name, _ARP_PROTOCOL))
+    return opened
+
+
+# ---- IPv6
+
+
+def icmp_packets(ip: Address, link: Link) -> Packets:
+    """Return a neighbor advertisement to all nodes, and a solicitation as a probe.
+
+    The kernel fills in the checksums. A router must set the router flag, or its neighbors delete
+    their routes through it (RFC 4861, 7.2.5)."""
+    flags = _OVERRIDE | (_ROUTER if link.is_router else 0)
+    asked = str(ipaddress.IPv6Address(_SOLICITED_NODE | int(ip) & 0xFFFFFF))
+    told = _ICMP.pack(_ADVERTISEMENT, 0, 0, flags, ip.packed, _TARGETS_MAC, 1, link.mac)
+    question = _ICMP.pack(_SOLICITATION, 0, 0, 0, ip.packed, _SENDERS_MAC, 1, link.mac)
+    return [(told, ("ff02::1", 0)), (question, (asked, 0))]
+
+
+def icmp_owner(ip: Address, packet: bytes) -> bytes:
+    """Return the MAC address that the advertisement gives for `ip`, or empty bytes."""
+    if len(packet) < _ICMP.size:
+        return b""
+    kind, _, _, _, target, option, _, mac = _ICMP.unpack_from(packet)
+    return mac if (kind, target, option) == (_ADVERTISEMENT, ip.packed, _TARGETS_MAC) else b""
+
+
+def _open_icmp(link: Link) -> socket.socket:
+    """Open an ICMPv6 socket that receives only neighbor advertisements."""
+    dropped = [0xFFFFFFFF] * 8
+    dropped[_ADVERTISEMENT // 32] ^= 1 << _ADVERTISEMENT % 32
+    opened = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
+    opened.setsockopt(socket.IPPROTO_ICMPV6, _ICMPV6_FILTER, struct.pack("=8I", *dropped))
+    opened.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, link.name.encode())
+    opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+    opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
+    return opened

@@ -1,0 +1,249 @@
+"""`Agent`: the components of one agent process, and the operations that its states share."""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.fitness import Fitness
+from raftd.ha.agent.holds import Holding
+from raftd.ha.agent.news import News
+from raftd.ha.agent.obstacles import Obstacles
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.reporting import Reporting
+from raftd.ha.agent.states import Event, Interrupt, State
+from raftd.ha.agent.tenure import STEP_S, Tenure
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.local.admission import Verdict
+from raftd.ha.local.check import Check
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
+from raftd.ha.local.runner import Runner
+from raftd.ha.local.settings import Settings
+from raftd.ha.local.stopper import Stopper
+from raftd.ha.local.systemctl import Wait
+from raftd.ha.local.turns import RELOAD
+from raftd.ha.systemd.unit import unescaped
+from raftd.workloads.status import Status
+
+LOOK_S = 1.0
+"""How often the agent polls for changes that administrators have made."""
+STUCK_S = 5.0
+"""The other hosts are told about a unit that still runs this long after an attempt to stop it."""
+
+
+class Agent:
+    """The long-lived components and shared operations that `Election` and `HolderStates` use."""
+
+    def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
+        self.name = queue.unit
+        self.queue = queue
+        self.host = host
+        self.files = files
+        self.tenure = Tenure(settings, queue, host, files)
+        self.runner = Runner(self.name, host, files, fences=settings.margins.fences)
+        self._stopper = Stopper(self.runner, host)
+        self.news = News(queue, host, files)
+        self.holding = Holding(queue, self.tenure)
+        self.fitness = Fitness()
+        self.crash_limit = settings.crashes
+        self.obstacles = Obstacles(self.runner, queue, host, files)
+        self.state = State.NEW
+        """The current state. Only `Election` changes it."""
+        self.fences = settings.margins.fences
+        """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
+        self._reporting = Reporting(settings, self.tenure, queue, host, files)
+        self._check = None if settings.check is None else Check(settings.check, host)
+        self.standby_check: Check | None = None
+        """The health check, if it runs on every host. A host on which it fails is not eligible."""
+        self.service_check = self._check
+        """The health check, if it runs only while the set runs here. Its failure stops the set.
+        At most one of the two checks is set: see `find_set`."""
+        self._locks = set(self.runner.further_locks)
+        """The further locks that this host may have queued for, also those of former members."""
+        self._warning = ""
+        """The last refusal that `warn` was given, so that each refusal is logged only once."""
+        self._about_set = ""
+        """The warning of the last verdict, for the agent's report."""
+        self._refresh_at = self._list_at = 0.0
+        """When the unit files and systemd's list of units are next examined."""
+        if self.fences or self.tenure.is_fenced:
+            host.hurry()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the set has been started here, possibly by the previous agent process."""
+        return self.tenure.may_be_running and not self.runner.root.has_ended
+
+    @property
+    def standing(self) -> str:
+        """The status that this host publishes in the queue, unless `HolderStates` sets it."""
+        if self.tenure.may_be_running and self.runner.root.is_active:
+            return Status.RUNS
+        check = self.standby_check
+        if check is not None and (check.failure or not check.has_passed):
+            return Status.UNFIT
+        is_resting = self.host.now() < self.fitness.rests_until
+        if self.obstacles.found and not is_resting:
+            return f"{Status.CANNOT_START}{self.obstacles.found[0]}"
+        return self.fitness.state(self.host.now())
+
+    def say(self, standing: str) -> None:
+        """Publish this host's status in the queue. If the write fails, the next call retries it."""
+        if (place := self.tenure.place) is not None and place.state != standing:
+            with suppress(CallFailed):
+                self.queue.say(place, standing)
+
+    def report(self, failure: str = "") -> None:
+        self._reporting.publish(self.state, self.runner, self.obstacles, failure, self._about_set)
+
+    def look_for_obstacles(self, wait: Wait, *, hurries: bool = False) -> None:
+        """Update the obstacles and log new ones. Forget the failures that a repair explains."""
+        obstacles = self.obstacles
+        before, links = obstacles.found, obstacles.links
+        if self.is_running:
+            self.obstacles.forget()
+            return
+        self.obstacles.look(wait, fences=self.fences, hurries=hurries)
+        for each in self.obstacles.found:
+            if each not in before:
+                self.host.log(f"<4>cannot start {self.name}: {each}")
+        if links and not obstacles.links:
+            self.fitness.rest_s = self.fitness.rests_until = 0.0
+        # A missing unit or program explains earlier failures. A link is lost for other reasons.
+        if set(before) - set(links) and not set(obstacles.found) - set(obstacles.links):
+            self.fitness = Fitness()
+
+    def check_standby(self) -> None:
+        if self.standby_check is not None:
+            self.standby_check.poll()
+
+    def follow_hold(self, place: QueuePlace) -> None:
+        try:
+            self.holding.follow(place, self.runner.further_locks)
+        except CallFailed:
+            pass  # the next call retries
+        except OSError as error:
+            self.host.tell(f"cannot save the state of maintenance mode: {error}")
+
+    def watch(self, wait: Wait, *, asks: bool = False) -> bool:
+        """Call `Runner.watch`. No file shows a stop that hangs or the end of a target, so a running
+        set is also compared with systemd's list of units."""
+        if self.state is not State.STARTING and self.host.now() >= self._list_at:
+            self._list_at = self.host.now() + LOOK_S / 2
+            asks |= self.news.have_changed([each.name for each in self.runner.members], wait)
+        return self.runner.watch(wait, asks=asks)
+
+    def doze(self, until: float) -> None:
+        """Sleep until `until`, or until something happens. Poll only what can cause a failover."""
+        host, tenure = self.host, self.tenure
+        until = min(until, host.now() + tenure.within(LOOK_S))
+        if self._check is not None:
+            until = min(until, self._check.due)
+        while (left_s := until - host.now()) > 0 and self.runner.is_unchanged:
+            if tenure.nap(min(left_s, STEP_S)):
+                return
+
+    def follow_reload(self) -> None:
+        """Raise Interrupt if `systemctl reload` is pending and can be done without a gap now.
+
+        Nothing renews the lease until the successor has started. The agents of a host therefore
+        take turns, because many that start together on one core would be too slow."""
+        host = self.host
+        if host.must_reload and self.tenure.is_fresh and host.turns.take(RELOAD):
+            if not self.tenure.prepare_successor():
+                host.turns.give_back(RELOAD)
+                return
+            if self._check is not None:
+                self._check.reset()  # this ends its probe
+            self.runner.foreign.look("")  # this ends its inspection
+            host.log("reloading: re-executing the agent without interrupting the service")
+            raise Interrupt(Event.RELOADED)
+
+    def find_set(self, wait: Wait) -> Verdict:
+        """Rediscover the set, and adapt the lease margins and the health check to its units."""
+        verdict = self.runner.refresh(wait).tolerated(self.files)
+        if verdict.refusal is None and verdict.warning not in {"", self._about_set}:
+            self.host.log(f"<4>{verdict.warning}")
+        self._about_set = verdict.warning
+        names = [each.name for each in self.runner.members]
+        self.tenure.follow_set(names)
+        if (check := self._check) is not None:
+            if check.settings.runs_on_standbys(names):
+                self.standby_check, self.service_check = check, None
+            else:
+                self.standby_check, self.service_check = None, check
+        return verdict
+
+    def refresh(self, wait: Wait) -> None:
+        """Rediscover the set if its unit files have changed."""
+        if self.host.now() >= self._refresh_at:
+            self._refresh_at = self.host.now() + LOOK_S / 2
+            self._locks.update(self.runner.further_locks)
+            if self.runner.is_outdated():
+                self.warn(self.find_set(wait).refusal)
+            self._release_former()
+
+    def _release_former(self) -> None:
+        """Release the locks of units that have left the set and stopped. Another set may be
+        waiting for them."""
+        former = self._locks.difference(self.runner.further_locks)
+        former = {each for each in former if not self.files.invocation(each)}
+        if former and self.tenure.has_lock and not self.tenure.hold:
+            with suppress(CallFailed):
+                self.queue.unclaim(self.tenure.lease, sorted(former))
+                self._locks -= former
+
+    def warn(self, refusal: Failure | None) -> None:
+        if refusal is not None and str(refusal) != self._warning:
+            self.host.log(f"<4>the agent's next start will be refused: {refusal}")
+        self._warning = str(refusal)
+
+    def wait(self, kill_at: float = math.inf) -> None:
+        """Renew the lease and pause briefly. Kill the set at `kill_at`, or just before another
+        host could acquire the lock."""
+        self.tenure.renew()
+        if self.tenure.must_kill:
+            self.tenure.forbid()
+        if self.tenure.must_kill or self.host.now() >= kill_at:
+            self._stopper.kill()
+        self.tenure.pause()
+
+    def stop(self, seconds: float = math.inf) -> None:
+        """Stop the set, and return only when nothing of it is left.
+
+        The set is killed after `seconds`, or shortly before the lease expires if that is sooner."""
+        if not self.tenure.may_be_running:
+            return
+        self.tenure.forbid()
+        if self.service_check is not None:
+            self.service_check.reset()
+        kill_at, stuck_at = self.host.now() + seconds, math.inf
+        self._stopper.prepare_stop()
+        if self.tenure.must_kill:  # starting systemctl may take longer than the lease has left
+            self._stopper.kill()
+
+        def wait() -> None:
+            if self.tenure.has_lock and not self.tenure.must_stop:  # else there may be no quorum
+                self.report()
+            self.wait(kill_at)
+
+        while left := self._stopper.stop(wait):
+            again = self.host.now()
+            stuck_at = min(stuck_at, again + STUCK_S)
+            if again >= stuck_at:
+                self.host.tell(
+                    standing := f"{Status.STUCK}{' and '.join(map(self._with_users, left))}"
+                )
+                if not self.tenure.must_stop:
+                    self.say(standing)
+                again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
+            while self.host.now() <= again:
+                wait()
+        self.tenure.stopped()
+
+    def _with_users(self, unit: str) -> str:
+        users = self.host.users_of(f"/{unescaped(unit)}") if unit.endswith(".mount") else []
+        return clean(f"{unit} (used by {', '.join(users)})") if users else unit

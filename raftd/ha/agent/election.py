@@ -1,0 +1,296 @@
+"""`Election`: the agent's main loop, which drives the state machine in states.py.
+
+service.py implements the states from CLAIMING to RESTARTING. This module implements all others.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftd.errors import CallFailed, Invalid, LeaseLost
+from raftd.ha.agent.agent import LOOK_S, Agent
+from raftd.ha.agent.queue import QueuePlace
+from raftd.ha.agent.recovering import Recovering
+from raftd.ha.agent.returning import Returning
+from raftd.ha.agent.service import HolderStates
+from raftd.ha.agent.states import URGENT, Event, Interrupt, State, after
+from raftd.ha.agent.tenure import STEP_S
+from raftd.ha.agent.tenure_states import Claim
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.local.settings import path_of
+from raftd.ha.local.turns import MOVE, RELOAD
+from raftd.workloads.status import Status
+
+PATIENCE_S = 10.0
+"""How long a set that is already running when the agent starts may wait for the lock."""
+HANDOVER_S = 0.05
+"""How often a former holder checks whether its successor has started the set."""
+REFUSED_S = 3600.0
+"""A refused set that never had the lock is stopped immediately, but killed only after this time."""
+
+
+class Election:
+    """Runs the method of each state, and applies the event that the method returns or raises."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self._name = agent.name
+        self._host = agent.host
+        self._tenure = agent.tenure
+        self._service = HolderStates(agent)
+        """Replaced each time the host passes through JOINING, which includes the end of a hold."""
+        self._interrupt = Interrupt(Event.TERMINATED)
+        """The most recent interrupt. In STOPPING, it is the reason for the stop."""
+        self._refusal: Failure | None = None
+        """The error that `run` raises after the set has stopped."""
+        self._is_elected = True
+        """False once the agent has finished, if it is not enabled and has no hold."""
+
+    def run(self, problem: Failure | None = None) -> None:
+        """Run the agent until this process must exit or re-execute itself.
+
+        If the agent refuses to run, this stops the set and then raises Failure: either `problem`
+        or the reason why the set is unsafe. If the final state is REPLACED, the caller must execute
+        the successor."""
+        self._drive(lambda: self._admit(problem))
+        if self._refusal is not None:
+            self._host.status(str(self._refusal))
+            raise self._refusal
+        if not self._is_elected:
+            with suppress(CallFailed):
+                self._agent.queue.drop_record()
+
+    def finish(self) -> None:
+        """Stop the set on behalf of a previous process that was killed during its shutdown."""
+        self._drive(self._pick_up)
+
+    def _drive(self, begin: Callable[[], Event]) -> None:
+        agent = self._agent
+        while agent.state not in {State.ENDED, State.REPLACED}:
+            work = {
+                State.NEW: begin,
+                State.JOINING: self._join,
+                State.WAITING: self._wait,
+                State.EVICTING: self._evict,
+                State.CLAIMING: self._service.claim,
+                State.STARTING: self._service.start,
+                State.RUNNING: self._service.run,
+                State.RESTARTING: self._service.restart,
+                State.HELD: self._stay,
+                State.STOPPING: self._stop,
+                State.ENDING: self._end,
+            }[agent.state]
+            try:
+                event = work()
+            except Interrupt as interrupt:
+                self._interrupt, event = interrupt, interrupt.event
+                self._service.close()
+            except Failure as failure:
+                self._refusal, event = failure, Event.REFUSED
+            agent.state = after(agent.state, event)
+
+    @property
+    def _place(self) -> QueuePlace:
+        assert self._tenure.place is not None
+        return self._tenure.place
+
+    # ---- NEW
+
+    def _admit(self, problem: Failure | None) -> Event:
+        """Discover the set and take over from the previous process. Raises Failure to refuse."""
+        agent, tenure = self._agent, self._tenure
+        if tenure.may_be_running:
+            tenure.become_ready()  # for the watchdog
+            self._resume()
+        else:
+            tenure.stopped()
+        verdict = agent.find_set(self._resume_and_wait)
+        is_running = bool(agent.runner.left())
+        if not is_running and not tenure.hold:
+            tenure.stopped()
+        was_holder = tenure.position.is_guard_open
+        refusal = verdict.refusal or problem
+        if refusal is None and not is_running:
+            agent.look_for_obstacles(agent.wait)
+            refusal = agent.obstacles.refusal
+        if is_running and not was_holder:
+            tenure.doubt(PATIENCE_S if refusal is None else REFUSED_S)
+        is_guarded = verdict.can_continue or verdict.refusal is None
+        is_spared = bool(tenure.hold) or (was_holder and is_guarded)
+        if refusal is not None and not is_spared:
+            raise refusal
+        agent.warn(refusal)
+        self._host.turns.give_back(RELOAD)
+        return Event.ADMITTED
+
+    def _pick_up(self) -> Event:
+        self._host.must_end = True  # the previous process received the signal
+        if self._tenure.may_be_running:
+            self._resume()
+            self._agent.find_set(self._agent.wait)
+        return Event.TERMINATED
+
+    def _resume(self) -> None:
+        """Resume the previous process's lease. This comes first, because nothing is renewing it."""
+        if self._tenure.lease:
+            with suppress(CallFailed):
+                self._tenure.join(self._agent.standing)
+
+    def _resume_and_wait(self) -> None:
+        """Retry resuming the lease while waiting for systemd, which may take longer than the TTL.
+        The first attempt fails if the node is restarting."""
+        if self._tenure.may_be_running and self._tenure.position.claim is Claim.INHERITED:
+            self._resume()
+        self._agent.wait()
+
+    # ---- JOINING
+
+    def _join(self) -> Event:
+        """Join the queue, retrying until that succeeds. Raises Failure for invalid settings."""
+        agent, tenure = self._agent, self._tenure
+        while not self._host.must_end:
+            tenure.renew()
+            if tenure.must_stop:
+                self._host.tell(f"stopping {self._name}: cannot confirm the lock")
+                return Event.INTRUDED
+            if self._ask_for_place():
+                self._service = HolderStates(agent)
+                return Event.HOLD_SAVED if tenure.hold else Event.JOINED
+            agent.follow_reload()
+            agent.wait()
+            self._look_around()
+        return Event.TERMINATED
+
+    def _ask_for_place(self) -> bool:
+        try:
+            self._tenure.join(self._agent.standing)
+        except Invalid as error:
+            raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
+        except CallFailed as error:
+            self._host.tell(f"cannot request the lock: {error}")
+        self._tenure.become_ready()  # the lock may take long, and must not delay the boot
+        return self._tenure.place is not None
+
+    def _look_around(self) -> None:
+        """Follow changes of the set while this host lacks the lock. If a unit was started despite
+        the guard, require an immediate stop."""
+        agent = self._agent
+        if not self._tenure.may_be_running or self._tenure.hold:
+            agent.refresh(agent.wait)
+        if not self._tenure.may_be_running and agent.runner.was_started():
+            self._tenure.doubt()
+
+    # ---- WAITING and EVICTING
+
+    def _wait(self) -> Event:
+        agent, tenure, place = self._agent, self._tenure, self._place
+        returning, recovering = Returning(agent.queue, self._host), Recovering(agent)
+        before = None
+        while True:
+            if (lost := tenure.renew()) is not None:
+                raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
+            if self._host.must_end:
+                raise Interrupt(Event.TERMINATED, "leaving the queue: the agent is stopping")
+            if not tenure.has_lock and place.waiting is not None and agent.news.has_requests(place):
+                agent.follow_hold(place)
+            if tenure.hold:
+                return Event.HOLD_SAVED
+            if tenure.has_lock:
+                return Event.GRANTED
+            self._look_around()
+            if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
+                self._host.tell(f"stopping {self._name}: {self._who_runs()}")
+                tenure.doubt()
+                return Event.INTRUDED
+            if not tenure.may_be_running and tenure.choice.can_improve(tenure.margins):
+                ttl_s = tenure.choice.wanted.ttl_s
+                raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
+            if place.waiting != before:
+                before = place.waiting
+                self._host.tell(self._who_runs())
+            agent.follow_reload()
+            recovering.look(place)
+            self._stand_by(returning)
+
+    def _stand_by(self, returning: Returning) -> None:
+        """Publish this host's status and report, and wait briefly for the lock."""
+        agent, place = self._agent, self._place
+        is_behind = place.waiting is not None
+        if is_behind:
+            agent.look_for_obstacles(agent.wait)
+        agent.check_standby()
+        agent.say(agent.standing)
+        if is_behind:
+            agent.report()
+            returning.look(place, is_broken=agent.fitness.is_broken)
+        self._tenure.feed()
+        is_urgent = agent.standby_check is not None or not is_behind
+        seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else LOOK_S
+        with suppress(LeaseLost):  # `renew` reports it
+            place.acquire(self._tenure.within(seconds))
+        self._host.pause(0)
+
+    def _is_handing_over(self) -> bool:
+        """Return whether this agent still has the MOVE turn. End the turn when the next holder has
+        started the set, or has failed to."""
+        turns = self._host.turns
+        if turns.has(MOVE):
+            with suppress(CallFailed, IndexError):
+                if self._agent.queue.candidates()[0].status is not Status.WAITS:
+                    turns.give_back(MOVE)
+        return turns.has(MOVE)
+
+    def _who_runs(self) -> str:
+        with suppress(CallFailed, IndexError):
+            return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
+        return f"another host runs {self._name}"
+
+    def _evict(self) -> Event:
+        self._agent.stop()
+        return Event.STOPPED
+
+    # ---- HELD
+
+    def _stay(self) -> Event:
+        agent, tenure, place = self._agent, self._tenure, self._place
+        self._host.tell(
+            f"{self._name} is in maintenance mode until you run `raftctl units resume {self._name}`"
+        )
+        while not self._host.must_end:
+            if not tenure.hold:
+                return Event.HOLD_ENDED
+            if tenure.renew() is not None:
+                tenure.release()
+                return Event.LOST
+            agent.refresh(agent.wait)
+            agent.watch(agent.wait)
+            agent.check_standby()
+            agent.say(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
+            agent.report()
+            agent.follow_hold(place)
+            agent.follow_reload()
+            tenure.pause()
+        return Event.TERMINATED
+
+    # ---- STOPPING and ENDING
+
+    def _stop(self) -> Event:
+        why = self._interrupt
+        self._host.tell(str(why))
+        self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
+        self._service.record(why)
+        self._tenure.release()
+        return Event.STOPPED
+
+    def _end(self) -> Event:
+        tenure = self._tenure
+        if self._refusal is not None and tenure.may_be_running:
+            self._host.log(f"stopping {self._name}: it must not run without the lock")
+        if not tenure.hold:
+            self._agent.stop()
+        tenure.release()
+        self._is_elected = self._agent.files.retire()
+        return Event.STOPPED

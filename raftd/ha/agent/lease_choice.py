@@ -1,0 +1,57 @@
+"""`LeaseChoice`: chooses the margins of an agent's next lease, given its set and the cluster.
+
+The short default TTL of addresses cannot outlast an election, so it needs a direct lease. Below
+feature level 4 there are none, and such a set gets the default of services instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.host import Host
+from raftd.ha.local.settings import Settings
+
+LEVEL_S = 5.0
+"""How often a standby with the fallback asks whether direct leases are available."""
+
+
+class LeaseChoice:
+    """Knows the margins that a new lease should have: `wanted`, or `_fallback` if the lease cannot
+    be direct."""
+
+    def __init__(self, settings: Settings, queue: Queue, host: Host) -> None:
+        self._settings = settings
+        self._queue = queue
+        self._host = host
+        self.wanted = self._fallback = settings.margins
+        self._level_at = 0.0
+
+    def follow_set(self, units: Collection[str]) -> None:
+        self.wanted = self._settings.margins_for(units)
+        self._fallback = self.wanted._replace(ttl_s=self._settings.margins.ttl_s)
+
+    def join(self, state: str, *, falls_back: bool) -> tuple[QueuePlace, Margins]:
+        """Queue with a new lease, and return its place and its times. Raises CallFailed."""
+        if self.wanted != self._fallback and not falls_back:
+            if (place := self._queue.join_direct(state, self.wanted)) is not None:
+                return place, self.wanted
+            self._level_at = self._host.now() + LEVEL_S
+        return self._queue.join(state, None, self._fallback), self._fallback
+
+    def accepts(self, margins: Margins) -> bool:
+        """Return whether a standby may resume a lease with these times."""
+        return margins in {self.wanted, self._fallback}
+
+    def can_improve(self, margins: Margins) -> bool:
+        """Return whether a standby whose lease has these times should queue again."""
+        if margins == self.wanted or not self.accepts(margins):
+            return margins != self.wanted
+        if self._host.now() >= self._level_at:
+            self._level_at = self._host.now() + LEVEL_S
+            with suppress(CallFailed):
+                return self._queue.has_direct_leases()
+        return False

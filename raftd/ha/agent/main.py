@@ -1,0 +1,86 @@
+"""The entry point of raftd-elect@UNIT. It does not import click, which would cost each agent memory
+and startup time. raftctl.commands.ha.elect handles options and usage errors."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+
+from raftd.ha.agent import fitness
+from raftd.ha.agent.agent import Agent
+from raftd.ha.agent.election import Election
+from raftd.ha.agent.lock import SignallingNetwork
+from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.states import State
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import discovery
+from raftd.ha.local import settings
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
+from raftd.ha.systemd.unit import elected_name
+
+_FITNESS = "RAFTD_ELECT_FITNESS"
+"""A reload must not make a broken host eligible, so this variable carries its failures over."""
+_TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
+"""This variable passes `Tenure.token` to the successor in a reload."""
+
+
+def main(unit: str) -> int:
+    """Run `raftctl elect UNIT`, and return the exit status."""
+    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
+    try:
+        run_agent(elected_name(unit), None, None)
+    except Failure as failure:
+        with suppress(OSError):
+            print(f"raftctl: {clean(str(failure))}", file=sys.stderr)
+        return failure.code
+    return ExitCode.OK
+
+
+def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
+    """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
+    # If the file is invalid, a holder continues with the times and the fence of its lease.
+    memory, problem = Files(name).recall(), None
+    chosen = settings.Settings()
+    if memory is not None:
+        chosen = settings.Settings(memory.margins, pins_ttl=True)
+    try:
+        chosen = settings.load(name)
+        _check_nodes(node, socket)
+    except Failure as failure:  # raised later, because the set may be running here
+        problem = failure
+    queue = Queue(name, node, socket, SignallingNetwork())
+    agent = Agent(chosen, queue, Host(), Files(name))
+    agent.fitness = fitness.decode(os.environ.pop(_FITNESS, ""))
+    agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
+    if only_stops:
+        Election(agent).finish()
+    else:
+        Election(agent).run(problem)
+    if agent.state is State.REPLACED:
+        os.environ[_FITNESS] = fitness.encode(agent.fitness)
+        os.environ[_TOKEN] = str(agent.tenure.token)
+        _execute_again(agent.host)
+    queue.close()
+
+
+def _execute_again(host: Host) -> None:
+    """Replace this process. If that fails, the process exits, and systemd starts a new agent."""
+    words = sys.orig_argv if sys.argv[0].endswith(".py") else sys.argv
+    host.turns.bequeath()
+    try:
+        os.execvp(words[0], words)  # noqa: S606
+    except OSError as error:
+        raise Failure(f"cannot execute {words[0]}: {error.strerror}") from None
+
+
+def _check_nodes(node: str | None, socket: str | None) -> None:
+    """Raise Failure if several nodes run here and none was chosen. Having no node yet is valid."""
+    try:
+        discovery.find(node, socket)
+    except Failure as failure:
+        if failure.code == ExitCode.USAGE:
+            raise

@@ -1,0 +1,67 @@
+"""`News`: two queries whose results the agents of one host share, so that idle agents cost little.
+
+The agent that finds a result outdated repeats the query, and saves the result in a file for the
+others. A result is only a hint. It tells an agent when to ask the node or systemd itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
+from raftd.ha.local.systemctl import Systemctl, Wait
+from raftd.workloads.keys import DRAINED, HOLDS, MOVES
+
+REQUESTS_S = 0.5
+"""The maximum age of the list of holds, moves and drains."""
+UNITS_S = 4.5
+"""The maximum age of the list of systemd's units."""
+_LIST_UNITS = ("list-units", "--all", "--full", "--plain", "--no-legend")
+
+
+class News:
+    def __init__(self, queue: Queue, host: Host, files: Files) -> None:
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._node = ""
+        self._states: list[str] = []
+        """Each unit's line in systemd's list of units, as of the last `have_changed`."""
+
+    def has_requests(self, place: QueuePlace) -> bool:
+        """Return whether there may be a hold or a move for this unit, or a drain of this node."""
+        queue = self._queue
+
+        def query() -> str:
+            return "\n".join(key for each in (HOLDS, MOVES, DRAINED) for key in queue.keys(each))
+
+        try:
+            self._node = self._node or queue.own(place).node
+            keys = self._shared(f"{self._node}.requests", REQUESTS_S, query).splitlines()
+        except CallFailed:
+            return True
+        mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{self._node}")
+        return any(each in keys for each in mine)
+
+    def have_changed(self, units: Collection[str], wait: Wait) -> bool:
+        """Return whether the state or job of one of the units has changed since the last call."""
+
+        def query() -> str:
+            lines = Systemctl(self._host).do(wait, *_LIST_UNITS).splitlines()
+            return "\n".join(" ".join(line.split()[:5]) for line in lines)
+
+        listed = f"\n{self._shared('host.units', UNITS_S, query)}"
+        before = self._states
+        self._states = [listed.partition(f"\n{each} ")[2].partition("\n")[0] for each in units]
+        return self._states != before
+
+    def _shared(self, name: str, age_s: float, query: Callable[[], str]) -> str:
+        now = self._host.now()
+        stamp, _, text = self._files.news(name).partition("\n")
+        if not (stamp.isdecimal() and 0 <= now - int(stamp) / 1000 < age_s):
+            text = query()
+            self._files.save_news(name, f"{int(now * 1000)}\n{text}")
+        return text

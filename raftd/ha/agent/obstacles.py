@@ -1,0 +1,245 @@
+"""`Obstacles`: finds out, without trying, why this host cannot start the set.
+
+A host with obstacles is not an eligible standby. If the set runs nowhere, the host still tries to
+start it, because the agent may be wrong about a program that a unit installs for itself. Only a
+`veto` forbids that attempt. The descriptions of obstacles are published in the store.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.local.dependencies import required, unloadable
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
+from raftd.ha.local.runner import Runner
+from raftd.ha.local.systemctl import Systemctl, Wait
+from raftd.ha.systemd.unit import DISK, TRIGGERS, ip_of, unescaped
+from raftd.ha.systemd.unit_set import Graph, side_triggers
+
+LOOK_S = 2.0
+MEMBERS_S = 60.0
+"""How often the members' addresses are read, if the set has a floating one."""
+RESOLVE_S = 2.0
+NO_WATCHDOG_DAEMON = "it has fence = true, and no raftd-fence@ service works on this host"
+
+_COMMAND = re.compile(
+    r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv\[\]=((?s:.*?)) ; ignore_errors=(yes|no) ;",
+    re.MULTILINE,
+)
+_OTHER_FILES = (
+    *("RootDirectory", "RootImage", "ExecSearchPath", "BindPaths", "BindReadOnlyPaths"),
+    *("MountImages", "ExtensionImages", "ExtensionDirectories"),
+)
+"""A service with one of these settings does not find its programs where the agent looks."""
+_PACKAGED = ("/usr/bin/", "/usr/sbin/", "/usr/lib", "/bin/", "/sbin/", "/lib/")
+_DRBD = ("dev-drbd", "drbd@", "drbd-promote@")
+_VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
+
+
+class Obstacles:
+    """`found` has a description of each obstacle, as of the last `look`."""
+
+    def __init__(self, runner: Runner, queue: Queue, host: Host, files: Files) -> None:
+        self._runner = runner
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._generation: int | None = None
+        """The `Runner.generation` for which the units were last read."""
+        self._unloadable: list[str] = []
+        self._programs: dict[str, list[str]] = {}
+        """The services that run each program."""
+        self._elsewhere: list[str] = []
+        """Directories whose content may be different when the set starts."""
+        self._members: dict[str, str] | None = None
+        """The name of the cluster member that has each IP address. None until the node responds."""
+        self._resolved: dict[str, list[str]] = {}
+        self._look_at = self._members_at = 0.0
+        self._missing: list[str] = []
+        self._addresses: list[str] = []
+        """The units of the addresses whose links are watched."""
+        self._plain_mounts: list[str] = []
+        """The required mounts, except those of replicated disks."""
+        self.foreign_disks: set[str] = set()
+        """The units through which the set uses DRBD resources that raftd does not manage."""
+        self.forget()
+
+    def forget(self) -> None:
+        """Clear the obstacles, because the set is running."""
+        self.found: tuple[str, ...] = ()
+        self.links: tuple[str, ...] = ()
+        """The part of `found` that is about the network interfaces of the addresses."""
+        self.veto = ""
+        """The first obstacle that forbids even an attempt to start the set, or an empty string."""
+        self.refusal: Failure | None = None
+        """The veto as an error, if only a change of the configuration can remove it."""
+
+    def look(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
+        """Update `found`. A host that `hurries` has the lock, so it requests the members' addresses
+        only if it has never read them."""
+        self.look_at_files(wait)
+        ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
+        if ips and (self._members is None or (not hurries and self._host.now() > self._members_at)):
+            self._read_members(wait)
+        members = self._members or {}
+        taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
+        vetoes = (
+            [*taken, NO_WATCHDOG_DAEMON]
+            if fences and not self._files.has_watchdog_daemon()
+            else taken
+        )
+        vetoes = [*vetoes, *(text for state, text in self._copies() if state != "current")]
+        self.veto = next(iter(vetoes), "")
+        advice = "a floating address must be one that no host has"
+        self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None
+        self.links = self.look_at_links()
+        self.found = (*vetoes, *self.in_files, *self.links)
+
+    def look_at_links(self) -> tuple[str, ...]:
+        """Return why this host cannot have each address of the set at the moment."""
+        return tuple(filter(None, map(self._host.link_problem, self._addresses)))
+
+    def _copies(self) -> list[tuple[str, str]]:
+        return [self._files.disk(each) for each in self._runner.units if each.startswith(DISK)]
+
+    def is_failure_excused(self) -> bool:
+        """Return whether a link or a replicated disk explains a failure of the set. Both are
+        watched on a standby, so the failure need not count against this host."""
+        disks = [unit for name, unit in self._runner.units.items() if name.startswith(DISK)]
+        is_refused = any(each.state == "failed" for each in disks)
+        is_stale = any(state != "current" for state, _ in self._copies())
+        return is_refused or is_stale or bool(self.look_at_links())
+
+    @property
+    def in_files(self) -> tuple[str, ...]:
+        """The obstacles that `look_at_files` has found. A holder only reports them."""
+        return (*self._unloadable, *(f"{each} is missing" for each in self._missing))
+
+    @property
+    def failure(self) -> str:
+        """Describe a failure that leaves the set active: its disk has failed, so that DRBD uses
+        the peer's, or a triggered service lacks its program."""
+        for state, text in self._copies():
+            if state == "failed":
+                return f"has failed ({text})"
+        failed = {name for name, unit in self._runner.units.items() if unit.state == "failed"}
+        lacking = [each for each in self._missing if failed.intersection(self._programs[each])]
+        return f"has failed ({lacking[0]} is missing)" if lacking else ""
+
+    def look_at_files(self, wait: Wait) -> None:
+        if self._generation != self._runner.generation:
+            self._read_units(wait)
+        if self._host.now() >= self._look_at:
+            self._look_at = self._host.now() + LOOK_S
+            programs = sorted(self._programs)
+            self._missing = [each for each in programs if self._files.lacks(each, self._elsewhere)]
+            # A mount by label or UUID reveals its device only while it is mounted.
+            for path in self._files.drbd_mounts() if self._plain_mounts else ():
+                self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
+
+    def _read_units(self, wait: Wait) -> None:
+        """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
+        runner, generation = self._runner, self._runner.generation
+        graph = runner.known_graph(wait)
+        started = {each.name for each in runner.members if each.starts}
+        triggers = {each for each in started if each.endswith(TRIGGERS)}
+        if triggers:
+            triggers -= set(side_triggers(graph, [each.name for each in runner.members]))
+        needed = required(graph, started.union(*(graph[each].triggers for each in triggers)))
+        loads = {name: graph[name].load for name in sorted(needed)}
+        services = [name for name in loads if name.endswith(".service") and loads[name] == "loaded"]
+        programs: dict[str, list[str]] = {}
+        shown = {name: self._show_commands(name, wait) for name in services}
+        for name in services:
+            for path in _programs_in(shown[name]):
+                programs.setdefault(path, []).append(name)
+        mounts = {each for name in needed for each in graph[name].pulls if each.endswith(".mount")}
+        graph.load(mounts)
+        mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
+        self._elsewhere = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
+        own = [name for name in services if name in runner.units]
+        runner.foreign.read(runner.members, {name: self._commands_in(shown[name]) for name in own})
+        self._unloadable = [
+            unloadable(name, load) for name, load in loads.items() if load != "loaded"
+        ]
+        plain = [n for n in needed if not any(e.startswith(DISK) for e in graph[n].requires)]
+        self._plain_mounts = [each for each in plain if each.endswith(".mount")]
+        self.foreign_disks = {n for n in plain if any(e.startswith(_DRBD) for e in graph[n].pulls)}
+        self._addresses = _unprepared_addresses(graph, started)
+        self._programs, self._generation, self._look_at = programs, generation, 0.0
+
+    def _show_commands(self, service: str, wait: Wait) -> str:
+        """Return a service's commands as `systemctl show` prints them. Each service needs its own
+        call, because a command line can look like the end of a unit's output."""
+        names = ",".join(("ExecStartPre", "ExecStart", *_OTHER_FILES))
+        return Systemctl(self._host).do(wait, "show", f"--property={names}", "--", service)
+
+    def _commands_in(self, shown: str) -> list[str]:
+        """Return a service's command lines, and the text of those that are local scripts. Reading
+        a script on one of the set's mounts could trigger an automount, or wait for a lost disk."""
+        found = _COMMAND.findall(shown)
+        unread = (*_PACKAGED, *(f"{each}/" for each in self._elsewhere))
+        paths = [path for path, *_ in found if path[0] == "/" and not path.startswith(unread)]
+        return [*(line for _, line, _ in found), *map(self._host.script, paths)]
+
+    def _read_members(self, wait: Wait) -> None:
+        with suppress(CallFailed):
+            hosts = self._queue.member_hosts()
+            if names := [each for each in hosts if not self._resolved.get(each)]:
+                self._resolved |= self._resolve(names, wait)
+            self._members = {
+                ip: hosts[each] for each in hosts for ip in self._resolved.get(each, ())
+            }
+            self._members_at = self._host.now() + MEMBERS_S
+
+    def _resolve(self, hosts: Collection[str], wait: Wait) -> dict[str, list[str]]:
+        """Resolve host names to IP addresses. A child process does that, because it may hang."""
+        import ipaddress  # noqa: PLC0415 - only sets with an address need it
+
+        found: dict[str, list[str]] = {each: [] for each in hosts}
+        for each in hosts:
+            with suppress(ValueError):
+                found[each].append(str(ipaddress.ip_address(each)))
+        if names := [each for each in hosts if not found[each]]:
+            command, end = self._host.fork(lambda: _look_up(names)), self._host.now() + RESOLVE_S
+            try:
+                while not command.has_ended() and self._host.now() < end:
+                    wait()
+            finally:
+                lines = command.close().splitlines()
+            for name, _, ip in (line.partition(" ") for line in lines):
+                found.setdefault(name, []).append(ip)
+        return found
+
+
+def _programs_in(shown: str) -> list[str]:
+    if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", shown, re.MULTILINE):
+        return []
+    return [path for path, _, may_fail in _COMMAND.findall(shown) if may_fail == "no"]
+
+
+def _look_up(names: Sequence[str]) -> None:
+    for name in names:
+        with suppress(OSError, UnicodeError):
+            for *_, address in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM):
+                os.write(2, f"{name} {address[0]}\n".encode())
+
+
+def _unprepared_addresses(graph: Graph, started: Collection[str]) -> list[str]:
+    """Return the addresses whose interface must exist before the set starts. An address that is
+    ordered after a service that starts with the set, such as a tunnel, may get it from that."""
+    if not (addresses := sorted(filter(ip_of, started))):
+        return []
+    services = [each for each in graph.pulled(started, started) if each.endswith(".service")]
+    services = [each for each in services if each in started or not graph[each].is_active]
+    prepared = {later for each in services if not ip_of(each) for later in graph[each].before}
+    return [each for each in addresses if each not in prepared]

@@ -1,0 +1,297 @@
+"""`Queue` makes the agent's calls to its node. `QueuePlace` is its place in the lock's queue.
+
+Keys are read from the local node's state by default. That state is recent enough: when this host
+acquires the lock, its node has already applied everything that was written before.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from raftd.client import calls
+from raftd.client.blocking import BlockingNetwork, run
+from raftd.client.calls import Call, Parameters, Wish, wire
+from raftd.client.connection import Meanwhile
+from raftd.client.leases import MIN_TTL_S
+from raftd.client.pool import Network, Pool
+from raftd.client.protocol import LEASES, NODE
+from raftd.client.values import Compare, Delete, Item, Put, Txn
+from raftd.errors import Invalid, NoQuorum
+from raftd.ha.agent.lock import Lock
+from raftd.ha.base.margins import Margins
+from raftd.workloads import preferences, services
+from raftd.workloads.keys import DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, UNITS, place_of
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import Candidate, Move, by_unit
+from raftd.workloads.status import Status
+
+T = TypeVar("T")
+
+TIMEOUT_S = 2.0
+_DIRECT_RESERVE = 0.66
+"""Only a direct session may reserve this fraction of a short TTL. Below feature level 4, the node
+refuses it, because too little time would be left for an election."""
+
+
+class _Hurried(Call[T]):
+    """A call for which the node waits only briefly for other members."""
+
+    def within(self, seconds: float | None) -> Parameters:
+        return super().within(min(seconds or TIMEOUT_S, 0.05))
+
+
+class QueuePlace:
+    """This host's entry in the queue for the lock. Its lease outlives this process."""
+
+    def __init__(self, lock: Lock, state: str) -> None:
+        self._lock = lock
+        self.state = state
+        """The status text that was last published. Empty just after the lease was resumed."""
+
+    @property
+    def status(self) -> Status:
+        return Status.of(self.state)
+
+    @property
+    def lease(self) -> int:
+        return self._lock.id
+
+    @property
+    def until(self) -> float:
+        """The time before which no other host can acquire the lock, if this host has it."""
+        return self._lock.until
+
+    @property
+    def waiting(self) -> int | None:
+        """The number of entries ahead. None if this host has the lock or does not know yet."""
+        return self._lock.waiting
+
+    @property
+    def is_direct(self) -> bool:
+        return self._lock.is_direct
+
+    @property
+    def token(self) -> int:
+        """The lock's fencing token, or 0 if this host does not have the lock."""
+        return self._lock.token
+
+    def inherit(self, token: int) -> None:
+        """Assume that the lock still has this token, until the node reports another place."""
+        self._lock.inherit(token)
+
+    def rely_on(self, until: float) -> None:
+        """Use a deadline that the cluster has promised for this lease on another connection."""
+        self._lock.rely_on(until)
+
+    def acquire(self, seconds: float) -> bool:
+        """Wait for the lock, and return whether this host has it now. Raises LeaseLost."""
+        return run(self._lock.acquire(seconds))
+
+    def check(self) -> float:
+        """Return `until`. Raises LeaseLost if the unit must be stopped."""
+        run(self._lock.check())
+        return self._lock.checked_until
+
+    def set_reserve(self, seconds: float) -> None:
+        """Count the lease as lost this long before `until`."""
+        self._lock.set_reserve(seconds)
+
+    def give_back(self) -> None:
+        run(self._lock.aclose())
+
+
+class Queue:
+    """The agent's calls to its node for one elected unit. All methods raise CallFailed."""
+
+    def __init__(
+        self, unit: str, node: str | None, socket: str | None, network: Network | None = None
+    ) -> None:
+        # Each call has its own time limit. With one here, `acquire` would wait for longer.
+        self._pool = Pool(network or BlockingNetwork(), socket, node, 0.01)
+        self.unit = unit
+        self.patience: Callable[[], float] = lambda: TIMEOUT_S
+        """Returns the timeout of the next call in seconds. `Tenure` limits it to its deadlines."""
+        self.meanwhile: Meanwhile | None = None
+        """Runs during a slow call. `Tenure` uses it to publish renewals and feed the watchdog."""
+
+    def close(self) -> None:
+        run(self._pool.aclose())
+
+    # ---- single calls
+
+    def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
+        """Join the queue with a new lease, or resume `lease` if this host already has one."""
+        is_usual = margins._replace(only_addresses=False) == Margins()
+        return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
+
+    def join_direct(self, state: str, margins: Margins) -> QueuePlace | None:
+        """Like `join` with a new lease, but return None if sessions are not direct yet."""
+        try:
+            place = self._join(state, None, margins.ttl_s, margins.ttl_s * _DIRECT_RESERVE)
+        except Invalid:
+            return None
+        place.set_reserve(margins.term_s)
+        return place
+
+    def has_direct_leases(self) -> bool:
+        """Return whether new sessions are direct. If they are not, this call writes nothing."""
+        with suppress(Invalid):
+            reserve_s = MIN_TTL_S * _DIRECT_RESERVE
+            run(run(Lock.open(self._pool, reserve_s, self.patience(), ttl=MIN_TTL_S)).aclose())
+            return True
+        return False
+
+    def _join(
+        self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
+    ) -> QueuePlace:
+        wish = Wish(f"{UNITS}{self.unit}", state, keep=True)
+        lock = run(Lock.open(self._pool, reserve_s, self.patience(), wish, lease, ttl_s))
+        return QueuePlace(lock, state if lease is None else "")
+
+    def extend(self, place: QueuePlace) -> None:
+        """Renew a direct lease with the grace period, so that it outlasts a short absence."""
+        place.rely_on(self._do(calls.keep_alive(place.lease, grace=True)).until)
+
+    def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
+        """Return the holder of a unit's lock, followed by the hosts that wait for it."""
+        unit = unit or self.unit
+        parameters = {"lock": wire(f"{UNITS}{unit}"), "stale": stale}
+        call = Call(f"{LEASES}.Locks", parameters, lambda reply: by_unit(reply["claims"]))
+        return self._do(call).get(unit, [])
+
+    def get(self, key: str, *, stale: bool = True) -> Item | None:
+        return self._do(calls.get(key, None, stale=stale))
+
+    def drained(self) -> set[str]:
+        return {key.removeprefix(DRAINED) for key in self.keys(DRAINED)}
+
+    def keys(self, prefix: str) -> list[str]:
+        return [item.key for item in self._do(calls.keys(prefix, stale=True)).items]
+
+    def member_hosts(self) -> dict[str, str]:
+        """Return a map from each member's host name or IP address to the member's name."""
+
+        def read(reply: Parameters) -> dict[str, str]:
+            urls = {each["address"]: each["name"] for each in reply["status"]["members"]}
+            hosts = {url.partition("tcp://")[2].rpartition(":")[0]: urls[url] for url in urls}
+            return {host.strip("[]"): name for host, name in hosts.items() if host}
+
+        return self._do(_Hurried(f"{NODE}.GetStatus", {}, read))
+
+    def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
+        return self._do(calls.txn(Txn(only_if, operations))).succeeded
+
+    def grant(self, ttl_s: float) -> int:
+        return self._do(calls.grant(ttl_s)).id
+
+    def revoke(self, lease: int) -> None:
+        self._do(calls.revoke(lease))
+
+    def _do(self, call: Call[T]) -> T:
+        return run(self._pool.do(call, self.patience(), self.meanwhile))
+
+    # ---- the lock of the elected unit
+
+    def own(self, place: QueuePlace) -> Candidate:
+        for each in self.candidates():
+            if each.lease == place.lease:
+                return each
+        raise NoQuorum("this host is not in the queue yet")
+
+    def say(self, place: QueuePlace, state: str) -> None:
+        """Publish this host's status. An unchanged status is not written, so it keeps its time."""
+        if self.own(place).state != state:
+            key = place_of(self.unit, place.lease)
+            self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
+        place.state = state
+
+    def wish(self) -> Item | None:
+        """Return the pending move request, whose value is the node that should run the unit."""
+        return self.get(f"{MOVES}{self.unit}")
+
+    def forget(self, wish: Item) -> None:
+        """Delete a move request, unless a newer one has replaced it."""
+        self.write(Delete(wish.key), only_if=[Compare(wish.key, modified=wish.modified)])
+
+    def preference(self) -> Preference:
+        item = self.get(f"{PREFERENCES}{self.unit}")
+        return preferences.decode(item.value if item else "")
+
+    def order(self) -> tuple[str, ...]:
+        """Return the nodes that take precedence for a set that has not started."""
+        holder, service = self.get(f"{HOLDERS}{self.unit}"), self.get(f"{SERVICES}{self.unit}")
+        return preferences.order(self.preference(), preferences.last_holder(holder, service))
+
+    def better(
+        self, place: QueuePlace, wish: Item | None, order: Sequence[str] = ()
+    ) -> tuple[str, str] | None:
+        """Return the node that should take the unit over from this holder, and the reason.
+        Return None if the unit should stay here."""
+        drained = self.drained()
+        if (
+            wish is None
+            and not drained
+            and not order
+            and place.status in {Status.WAITS, Status.RUNS}
+        ):
+            return None
+        wanted = None if wish is None else wish.value.decode(errors="replace")
+        found = self.candidates()
+        chosen = services.better(found, wanted, drained, order)
+        if chosen is None or chosen.lease == place.lease:
+            return None
+        if wish is not None and chosen.node == wanted:
+            return chosen.node, services.RETURNED if wish.lease else services.WAS_MOVED
+        has_failed = any(each.lease == place.lease and each.has_failed for each in found)
+        return chosen.node, place.state if has_failed else services.WAS_DRAINED
+
+    # ---- the locks of the other units in the set
+
+    def claim(self, lease: int, units: Sequence[str]) -> dict[str, list[Candidate]]:
+        """Queue for the locks of all `units`, and return the entries ahead in each queue. One
+        transaction writes all keys, so two sets have the same order in all these queues."""
+        for _ in range(2):
+            ahead = {}
+            for unit in units:
+                found = self.candidates(unit)
+                leases = [each.lease for each in found]
+                if lease not in leases:
+                    break
+                ahead[unit] = found[: leases.index(lease)]
+            if len(ahead) == len(units):
+                return ahead
+            state = f"{Status.PART}{self.unit}"
+            self.write(*(Put(place_of(unit, lease), state, lease=lease) for unit in units))
+        raise NoQuorum("this host is not in all queues yet")
+
+    def unclaim(self, lease: int, units: Sequence[str]) -> None:
+        self.write(*(Delete(place_of(unit, lease)) for unit in units))
+
+    # ---- why the unit has moved
+
+    def record_holder(self, place: QueuePlace) -> None:
+        holds = Compare(place_of(self.unit, place.lease), ">", created=0)
+        self.write(Put(f"{HOLDERS}{self.unit}", self.own(place).node), only_if=[holds])
+
+    def record_start(self, place: QueuePlace) -> None:
+        node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
+        last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
+        if last.node and last.node != node:
+            self._record(Move(node, last.node, services.UNRECORDED))
+        elif not last.node:
+            self._record(last._replace(node=node))
+
+    def record_stop(self, place: QueuePlace, reason: str) -> None:
+        self._record(Move("", self.own(place).node, reason))
+
+    def drop_record(self) -> None:
+        """Delete the records of the unit's last move and last holder if its queue is empty."""
+        if not self.candidates():
+            self.write(Delete(f"{SERVICES}{self.unit}"), Delete(f"{HOLDERS}{self.unit}"))
+
+    def _record(self, move: Move) -> None:
+        value = services.encode(move._replace(time_ms=int(time.time() * 1000)))
+        self.write(Put(f"{SERVICES}{self.unit}", value))

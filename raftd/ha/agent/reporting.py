@@ -1,0 +1,127 @@
+"""`Reporting`: keeps this agent's key under raftd/agents/ up to date. Call `publish` regularly."""
+
+from __future__ import annotations
+
+from shlex import join, quote
+
+from raftd.client.values import Put
+from raftd.errors import CallFailed
+from raftd.ha.agent.obstacles import NO_WATCHDOG_DAEMON, Obstacles
+from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.states import State
+from raftd.ha.agent.tenure import Tenure
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
+from raftd.ha.base.plain_files import text_of
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
+from raftd.ha.local.runner import Runner
+from raftd.ha.local.settings import Settings, path_of
+from raftd.ha.systemd.unit import ip_of
+from raftd.workloads import agents, keys
+from raftd.workloads.agents import Report
+from raftd.workloads.services import agent_of
+
+LOOK_S = 2.0
+"""How often the settings file is read, and a failed write is retried."""
+_PHASES = {
+    State.WAITING: agents.WAITING,
+    State.CLAIMING: agents.CLAIMING,
+    State.STARTING: agents.STARTING,
+    State.RUNNING: agents.RUNNING,
+    State.RESTARTING: agents.RESTARTING,
+    State.HELD: agents.HOLDING,
+    State.STOPPING: agents.STOPPING,
+    State.ENDING: agents.STOPPING,
+}
+
+
+class Reporting:
+    """Builds the agent's `Report`, and writes it when it changes. `settings` are those in use."""
+
+    def __init__(
+        self, settings: Settings, tenure: Tenure, queue: Queue, host: Host, files: Files
+    ) -> None:
+        self._settings = settings
+        self._tenure = tenure
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._reset_ms = files.reset_ms()
+        self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
+        self._about_file = ""
+        """Why the settings file differs from the settings in use, or an empty string."""
+        self._published: tuple[int, Report] | None = None
+        """The lease and the report of the last successful write."""
+        self._read_at = self._retry_at = 0.0
+
+    def publish(
+        self, state: State, runner: Runner, obstacles: Obstacles, failure: str, warning: str
+    ) -> None:
+        place, now = self._tenure.place, self._host.now()
+        if place is None or state not in _PHASES or now < self._retry_at:
+            return
+        if now >= self._read_at:
+            self._read_at, self._about_file = now + LOOK_S, self._compare_file()
+        ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
+        is_running = state is State.RUNNING
+        runner.foreign.look(runner.root.since if is_running else "")
+        report = Report(
+            phase=_PHASES[state],
+            units=tuple(runner.comparable),
+            obstacles=obstacles.in_files if is_running else obstacles.found,
+            settings=self._about_file or warning or (self._about_set(runner) if is_running else ""),
+            conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
+            fence=self._fence(state, obstacles),
+            reset_ms=self._reset_ms,
+            exclusive=bool(self._settings.check and self._settings.check.exclusive),
+            boot=self._boot,
+            failure=failure,
+            unprotected=runner.foreign.problems,
+            kills_slices=True,
+            foreign_disks=tuple(sorted(obstacles.foreign_disks)),
+        )
+        if (place.lease, report) == self._published:
+            return
+        key = keys.report_of(self._queue.unit, place.lease)
+        try:
+            self._queue.write(Put(key, agents.encode(report), lease=place.lease))
+        except CallFailed:
+            self._published, self._retry_at = None, self._host.now() + LOOK_S
+        else:
+            self._published = (place.lease, report)
+            if self._reset_ms:
+                self._files.forget_reset()
+
+    def _compare_file(self) -> str:
+        name = self._queue.unit
+        try:
+            if self._host.settings(name) == self._settings:
+                return ""
+        except Failure as failure:
+            return str(failure)
+        remedy = f"systemctl reload {quote(agent_of(name))}"
+        return f"{path_of(name)} has changed, and is not in use until `{remedy}`"
+
+    def _fence(self, state: State, obstacles: Obstacles) -> str:
+        if self._tenure.is_fenced:
+            return agents.FENCE_ON
+        if not self._settings.margins.fences:
+            return ""
+        if NO_WATCHDOG_DAEMON in obstacles.found:
+            return agents.FENCE_MISSING
+        is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
+        return agents.UNFENCED if is_serving else agents.FENCE_ON
+
+    def _about_set(self, runner: Runner) -> str:
+        if names := runner.unstarted:
+            return (
+                f"its set has grown, and does not run whole until `systemctl start {join(names)}`"
+            )
+        margins = self._tenure.margins
+        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
+            return (
+                f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
+                f" until it moves: `raftctl units move {quote(self._queue.unit)} NODE`"
+            )
+        return ""

@@ -1,0 +1,56 @@
+"""`Returning`: failback. A preferred standby requests the set after being eligible long enough."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftd.client.values import Compare, Put
+from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.local.host import Host
+from raftd.workloads import keys, preferences
+from raftd.workloads.status import Status
+
+LOOK_S = 2.0
+
+
+class Returning:
+    """Requests failback for one place in the queue. Call `look` regularly while the host waits."""
+
+    def __init__(self, queue: Queue, host: Host) -> None:
+        self._queue = queue
+        self._host = host
+        self._fit_since = self._look_at = host.now()
+        """`_fit_since` restarts whenever the host is not eligible or is drained."""
+
+    def look(self, place: QueuePlace, *, is_broken: bool) -> None:
+        """Request the set if failback is due. A broken host never does, even while it offers itself
+        to an unhealthy holder."""
+        now = self._host.now()
+        if is_broken or place.status is not Status.WAITS:
+            self._fit_since = now
+        elif now >= self._look_at:
+            self._look_at = now + LOOK_S
+            with suppress(CallFailed):
+                self._ask_if_due(place, now)
+
+    def _ask_if_due(self, place: QueuePlace, now: float) -> None:
+        queue = self._queue
+        if not (preference := queue.preference()).returns:
+            return
+        node, drained = queue.own(place).node, queue.drained()
+        if node in drained:
+            self._fit_since = now
+        if preferences.should_return(
+            preference,
+            queue.candidates(),
+            drained,
+            place.lease,
+            fit_ms=(now - self._fit_since) * 1000,
+            is_rebooting=queue.get(keys.REBOOT) is not None,
+        ):
+            wish, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
+            # An administrator may just have moved the set, which suspends failback.
+            same = Compare(preferred, value=preferences.encode(preference))
+            only_if = [Compare(wish, absent=True), same]
+            queue.write(Put(wish, node, lease=place.lease), only_if=only_if)

@@ -1,0 +1,341 @@
+"""`HolderStates`: the holder's states, from CLAIMING to RESTARTING (see states.py).
+
+The method of each state returns the event that ends the state, or raises Interrupt.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.agent import LOOK_S, Agent
+from raftd.ha.agent.fitness import SHORT_S
+from raftd.ha.agent.queue import QueuePlace
+from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
+from raftd.ha.local.crashes import Crashes
+from raftd.ha.local.turns import MOVE
+from raftd.ha.systemd.unit_set import is_ip_lock
+from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, Candidate
+from raftd.workloads.status import Status
+
+RECORD_S = 5.0
+"""If the last holder cannot be recorded within this time, the set starts anyway."""
+STEADY_S = 5.0
+"""A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
+
+
+class HolderStates:
+    """One period in which this host has the lock. It begins with `claim` and ends with `record`."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self._name = agent.name
+        self._host = agent.host
+        self._standing = ""
+        """The status to publish in the queue. If it is empty, `Agent.standing` is published."""
+        self._claimed: tuple[str, ...] | None = ()
+        """The further locks that this host has acquired. None while it waits for any of them."""
+        self._look_at = 0.0
+        """When `_look` next publishes the status and checks for holds, moves and drains."""
+        self._heeds_rank = True
+        """Whether to yield to a preferred host or the last holder. That applies only until the
+        start, and not after a move request has been handled."""
+        self._was_up = False
+        """All units have been active at the same time, regardless of the health check."""
+        self._unsteady_at = 0.0
+        """The last time that a unit was seen starting or stopping, or the check had not passed."""
+        self._up_since: float | None = None
+        """When the start completed, including the health check. None if it has not."""
+        self._is_recorded = False
+        """The start has been recorded in the store: see `Queue.record_start`."""
+        self._is_excused = False
+        """A link or a replicated disk was unavailable during the start or when the set failed, so
+        the failure does not count against this host."""
+        self._awaits_turn = False
+        """The set should move, but another agent of this host is moving its set."""
+        self._crashes = Crashes(agent.crash_limit, agent.host)
+
+    @property
+    def _place(self) -> QueuePlace:
+        assert self._agent.tenure.place is not None
+        return self._agent.tenure.place
+
+    # ---- CLAIMING
+
+    def claim(self) -> Event:
+        """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
+        agent = self._agent
+        self._heeds_rank = not agent.tenure.may_be_running
+        self._look()
+        while not (self._is_fit() and self._claim_locks()):
+            self._tick()
+            agent.report()
+            agent.refresh(self._tick)
+        self._record_holder()
+        if not agent.tenure.arm() and agent.fences and not agent.is_running:
+            failure = "could not start (the fence cannot be armed)"
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        agent.tenure.permit()
+        return Event.CLEARED
+
+    def _is_fit(self) -> bool:
+        agent = self._agent
+        agent.look_for_obstacles(self._tick, hurries=True)
+        if agent.is_running:
+            return True
+        if agent.obstacles.veto:
+            self._host.tell(f"not starting {self._name}: {agent.obstacles.veto}")
+            agent.stop()  # a hold has left the guard open
+        elif agent.fences and not agent.tenure.margins.fences:
+            raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
+        elif Status.of(agent.standing) is Status.UNFIT:
+            self._host.tell(f"not starting {self._name} until its health check passes")
+        elif self._host.now() >= agent.fitness.rests_until:
+            return True
+        self._standing = ""
+        return False
+
+    def _claim_locks(self) -> bool:
+        """Return whether this host has the locks of all other units in the set, too.
+
+        The locks of bare IPs come last. Otherwise a blocked set would take them ahead of a running
+        set whose agent has not been upgraded yet, and would displace that set after the upgrade."""
+        agent, further = self._agent, self._agent.runner.further_locks
+        if further == self._claimed:
+            return True
+        self._claimed = None
+        with suppress(CallFailed):
+            for are_ips in (False, True):
+                locks = [each for each in further if is_ip_lock(each) == are_ips]
+                for lock, ahead in agent.queue.claim(self._place.lease, locks).items():
+                    if others := [each for each in ahead if each.lease != agent.holding.lease]:
+                        self._be_blocked(_blocked_by(lock, others[0]))
+                        return False
+            self._claimed = further
+        return further == self._claimed
+
+    def _be_blocked(self, standing: str) -> None:
+        self._standing = standing
+        self._host.tell(standing)
+        if self._agent.tenure.may_be_running:
+            raise Interrupt(Event.DISPLACED, f"stopping {self._name}: it {standing}", standing)
+        # If another set waits for this host's lock, the two could deadlock.
+        if any(each.status is Status.PART for each in self._agent.queue.candidates()):
+            raise Interrupt(Event.YIELDED, standing)
+
+    def _record_holder(self) -> None:
+        """Record this host as the last holder before the start, which may change the data.
+
+        Addresses have no data, so their clients need not wait for this write: `record_start`
+        identifies their last holder."""
+        agent, give_up_at = self._agent, self._host.now() + RECORD_S
+        self._heeds_rank = False
+        is_needed = not agent.is_running and not agent.tenure.margins.only_addresses
+        while is_needed and self._host.now() < give_up_at:
+            with suppress(CallFailed):
+                agent.queue.record_holder(self._place)
+                break
+            self._tick()
+        self._check_lease()
+
+    # ---- STARTING, RUNNING and RESTARTING
+
+    def start(self) -> Event:
+        agent = self._agent
+        agent.fitness.is_offered = True
+        self._crashes = Crashes(agent.crash_limit, agent.host)
+        self._standing = agent.standing
+        if Status.of(self._standing) is not Status.RUNS:
+            self._host.tell(f"starting {self._name}")
+        self._is_excused = bool(agent.obstacles.look_at_links())
+        agent.runner.start(self._tick)
+        if (check := agent.service_check) is not None:
+            check.reset()
+        while not (self._serves() and self._was_up):
+            self._pause()
+        self._up_since = self._host.now()
+        agent.fitness.is_broken = self._is_excused = False
+        agent.obstacles.forget()
+        return Event.UP
+
+    def run(self) -> Event:
+        agent, since = self._agent, self._unsteady_at
+        self._look_at = 0.0
+        while self._unsteady_at == since:
+            check = agent.standby_check
+            self._standing = Status.AILING if check is not None and check.failure else Status.RUNS
+            self._host.tell(f"running here since {agent.runner.root.since}")
+            if not self._is_recorded:
+                with suppress(CallFailed):
+                    agent.queue.record_start(self._place)
+                    self._is_recorded = True
+            self._look()
+            self._pause(dozes=not self._awaits_turn)
+            agent.obstacles.look_at_files(self._tick)
+            self._serves()
+        return Event.DOWN
+
+    def restart(self) -> Event:
+        while not (self._serves() and self._host.now() >= self._unsteady_at + STEADY_S):
+            self._pause()
+        return Event.UP
+
+    def _serves(self) -> bool:
+        """Return whether the units are steady and the health check has passed. Raises Interrupt if
+        the set has failed."""
+        runner, check = self._agent.runner, self._agent.service_check
+        is_new = self._agent.watch(self._tick, asks=bool(check and check.failure))
+        self._crashes.poll([each.name for each in runner.members], runner.invocations)
+        if (failure := runner.failure(was_up=self._was_up)) is not None:
+            self._is_excused |= self._agent.obstacles.is_failure_excused()
+            if not self._was_up and (cause := runner.failed_dependency(self._tick)):
+                failure = f"could not start ({cause})"
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        self._was_up = self._was_up or runner.is_up
+        if check is not None:
+            if check.has_passed and (is_new or runner.is_changing):
+                check.reset()  # a restart also gets the grace period
+            if check.failure:
+                failure = f"has failed (check: {check.failure})"
+                raise Interrupt(Event.HUNG, f"{self._name} {failure}", failure)
+            check.poll()
+        serves = not runner.is_changing and (check is None or check.has_passed)
+        if is_new or not serves:
+            self._unsteady_at = self._host.now()
+        return serves
+
+    def _pause(self, *, dozes: bool = False) -> None:
+        if dozes:
+            self._agent.tenure.feed()
+            self._agent.doze(self._look_at)
+            self._look()
+        else:
+            self._tick()
+        self._agent.refresh(self._tick)
+        self._claim_locks()
+
+    def close(self) -> None:
+        """End the journal query of the crash detector, after an interrupt."""
+        self._crashes.close()
+
+    # ---- after STOPPING
+
+    def record(self, why: Interrupt) -> None:
+        """Update this host's fitness after the set has stopped, and record why it stopped."""
+        fitness, now = self._agent.fitness, self._host.now()
+        fitness.is_offered = False
+        if why.event in FAILURES:
+            if self._is_excused or self._agent.obstacles.is_failure_excused():
+                fitness.rest(why.reason, now)
+            else:
+                fitness.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)
+            self._host.tell(f"{why}: not retrying on this host for {fitness.rest_s:g} s")
+        elif self._up_since is not None and now >= self._up_since + SHORT_S:
+            fitness.forget()
+        # When the host shuts down, systemd may stop the set just before the agent.
+        is_shut_down = why.event is Event.FAILED and self._host.must_end
+        if why.reason and self._up_since is not None:
+            with suppress(CallFailed):
+                reason = AGENT_STOPPED if is_shut_down else why.reason
+                self._agent.queue.record_stop(self._place, reason)
+
+    # ---- in all states with the lock
+
+    def _tick(self) -> None:
+        self._check_lease()
+        self._agent.tenure.pause()
+        self._look()
+
+    def _check_lease(self) -> None:
+        if self._host.must_end:
+            raise Interrupt(Event.TERMINATED, f"stopping {self._name}", AGENT_STOPPED)
+        if (lost := self._agent.tenure.renew()) is not None:
+            # With a reason on record, this host no longer comes first as the last holder.
+            reason = "its lock was broken" if lost.was_broken else ""
+            sentence = f"stopping {self._name}: lost the lock: {lost.reason}"
+            raise Interrupt(Event.LOST, sentence, reason)
+
+    def _look(self) -> None:
+        """Publish this host's status, and follow reloads, holds, moves and drains.
+
+        Raises Interrupt if this host must give the set up, reload, or enter maintenance mode."""
+        agent, place = self._agent, self._place
+        self._check_lease()
+        agent.follow_reload()
+        agent.check_standby()
+        standing = self._standing or agent.standing
+        has_turn = self._awaits_turn and self._host.turns.take(MOVE)
+        if standing == place.state and self._host.now() < self._look_at and not has_turn:
+            return
+        self._look_at, self._awaits_turn = self._host.now() + LOOK_S, False
+        agent.say(standing)
+        if agent.state is not State.CLAIMING:  # that state usually ends immediately
+            self._check_lease()
+            self._follow_watchdog_daemon()
+            agent.report(self._failure)
+        self._check_lease()
+        is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
+        if not is_healthy or self._failure or agent.news.has_requests(place):
+            self._follow_requests(standing, is_healthy=is_healthy)
+        self._host.turns.give_back(MOVE)
+
+    def _follow_requests(self, standing: str, *, is_healthy: bool) -> None:
+        agent = self._agent
+        self._check_lease()
+        agent.follow_hold(self._place)
+        if agent.tenure.hold:
+            raise Interrupt(Event.HOLD_SAVED)
+        self._check_lease()
+        with suppress(CallFailed):
+            self._follow_wishes(standing, is_paced=is_healthy)
+            self._leave_if_failing()
+
+    @property
+    def _failure(self) -> str:
+        """A description of a failure that leaves the set active in systemd, or an empty string."""
+        agent = self._agent
+        is_running = agent.state is State.RUNNING
+        return self._crashes.failure or (agent.obstacles.failure if is_running else "")
+
+    def _leave_if_failing(self) -> None:
+        """Fail over if the set is failing and a standby is eligible. Without such a standby, a
+        failing set is better than none, so it stays."""
+        queue = self._agent.queue
+        if not (failure := self._failure):
+            return
+        able = {each.node for each in queue.candidates()[1:] if each.status is Status.WAITS}
+        if self._crashes.failure:
+            if able - queue.drained():
+                raise Interrupt(Event.CRASHED, f"{self._name} {failure}", failure)
+        elif able:
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+
+    def _follow_watchdog_daemon(self) -> None:
+        if self._agent.tenure.arm() and self._agent.files.watchdog_daemon_is_stopping():
+            status = f"stopping {self._name}: the watchdog daemon is stopping"
+            raise Interrupt(Event.YIELDED, status, WATCHDOG_DAEMON_STOPPED)
+
+    def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
+        agent, place = self._agent, self._place
+        wish = agent.queue.wish()  # read first: its node was already queued when it was written
+        order = agent.queue.order() if self._heeds_rank else ()
+        if (better := agent.queue.better(place, wish, order)) is not None:
+            if is_paced and not self._host.turns.take(MOVE):
+                self._awaits_turn = True
+                return
+            if not agent.tenure.may_be_running and Status.of(standing) is not Status.WAITS:
+                agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
+            sentence = f"releasing the lock: this host leaves {self._name} to {better[0]}"
+            raise Interrupt(Event.YIELDED, sentence, better[1])
+        if wish is not None:  # the request is fulfilled, or cannot be fulfilled
+            self._heeds_rank = False
+            agent.fitness.is_offered = True
+            agent.say(self._standing or agent.standing)
+            agent.queue.forget(wish)
+
+
+def _blocked_by(lock: str, holder: Candidate) -> str:
+    standing = f"{Status.BLOCKED}{lock}, which {holder.node} has"
+    if is_ip_lock(lock):
+        standing += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
+    return standing

@@ -1,0 +1,365 @@
+"""`Tenure`: this host's lease, and the deadline until which the set may run here.
+
+Other hosts can get the lock at `until`. While this host has the lock, that deadline advances. No
+call and no pause of the agent lasts beyond the time to stop or to kill the set. With a fence, the
+watchdog daemon also knows `until`, and lets the host be reset unless `stopped` is called in time.
+
+tenure_states.py has the states and their transitions. This module performs the IO for them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from contextlib import suppress
+from typing import NamedTuple
+
+from raftd.errors import EXPIRED, CallFailed, LeaseLost
+from raftd.ha.agent.lease_choice import LeaseChoice
+from raftd.ha.agent.queue import TIMEOUT_S, Queue, QueuePlace
+from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
+from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.host import WATCHDOG_S, Host
+from raftd.ha.local.settings import Settings
+
+STEP_S = 0.25
+"""The longest pause of a holder."""
+
+
+class Loss(NamedTuple):
+    """Why a lease is lost, or soon will be."""
+
+    reason: str
+    was_broken: bool
+    """The lease still had time left, so it was revoked and did not expire."""
+
+
+class Tenure:
+    """Keeps the lease, the start guard and the fence consistent with each other.
+
+    Only `_apply` changes `position`. The other attributes are the data of its states."""
+
+    def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
+        self.choice = LeaseChoice(settings, queue, host)
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._saved = memory = files.recall() or Memory(0, None, settings.margins)
+        """What was last saved in /run, so that an unchanged deadline is not written again."""
+        self.position = _recovered(memory, files)
+        self.lease, self.margins = memory.lease, memory.margins
+        """The lease is 0 in NO_LEASE. A resumed lease keeps its margins, even if the settings have
+        changed."""
+        self.place: QueuePlace | None = None
+        """The place in the queue. It is set exactly in QUEUED and LOCKED."""
+        self.until = math.inf if memory.until is None else memory.until
+        """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
+        self.hold = files.hold()
+        """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
+        self.token = 0
+        """The lock's token, which a reloading holder passes to its successor. The node needs a
+        write to confirm a resumed lock, and the successor must not depend on that."""
+        self._is_ready = False
+        """systemd has been told that the agent has started."""
+        if self.hold:
+            self._apply(Change.HOLD_BEGUN)
+        self.follow_set([each.name for each in files.members()])
+        queue.patience, queue.meanwhile = self._patience, self.attend
+
+    @property
+    def has_lock(self) -> bool:
+        return self.position.claim is Claim.LOCKED
+
+    @property
+    def may_be_running(self) -> bool:
+        """Whether the set can have processes here. That does not mean that it is allowed to."""
+        return self.position.run is not Run.STOPPED
+
+    @property
+    def is_fenced(self) -> bool:
+        return self.position.enforcer is Enforcer.WATCHDOG
+
+    def _apply(self, change: Change) -> None:
+        was_fenced = self.is_fenced
+        self.position = after(self.position, change)
+        if was_fenced and not self.is_fenced:
+            self._save_fence(None)
+
+    # ---- the lease
+
+    def follow_set(self, units: Collection[str]) -> None:
+        """Adapt the margins to the set's units. A set of addresses that gains a service keeps its
+        lease, but must begin to stop earlier."""
+        self.choice.follow_set(units)
+        self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
+        if self.place is not None:
+            self.place.set_reserve(self.margins.term_s)
+
+    def join(self, state: str) -> QueuePlace:
+        """Get a place in the queue, unless there is one. Raises CallFailed."""
+        if self.position.claim is Claim.INHERITED:
+            if self.may_be_running or self.choice.accepts(self.margins):
+                self._resume(state)
+            else:
+                self._apply(Change.RELEASED)
+        if self.position.claim is Claim.ABANDONED:
+            # Otherwise all hosts might have to wait until the lease expires.
+            self._queue.revoke(self.lease)
+            self.lease = 0
+            self._apply(Change.REVOKED)
+        if self.position.claim is Claim.NO_LEASE:
+            # A held address can outlive its lease, and an old process does not enforce a deadline.
+            falls_back = bool(self.hold) and self._files.runs_earlier_release()
+            self.place, self.margins = self.choice.join(state, falls_back=falls_back)
+            self.lease = self.place.lease
+            self._apply(Change.JOINED)
+            self._save()
+        assert self.place is not None
+        return self.place
+
+    def _resume(self, state: str) -> None:
+        try:
+            self.place = self._queue.join(state, self.lease, self.margins)
+        except LeaseLost:
+            self._apply(Change.RELEASED)
+            if self.may_be_running:
+                self.doubt()
+            raise
+        if self.position.is_guard_open and not self.hold:
+            self.place.rely_on(self.until)  # it may include the grace period of a reload
+            self.place.inherit(self.token)
+        self._apply(Change.JOINED)
+
+    def renew(self) -> Loss | None:
+        """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
+        if self.place is None:
+            return None
+        try:
+            until = self.place.check()
+            if not self.has_lock and self.place.acquire(0):
+                self._apply(Change.GRANTED)
+        except LeaseLost as lost:
+            is_early = self.place.until <= self._host.now() < self.until
+            was_broken = is_early and lost.reason != EXPIRED
+            if self.may_be_running:  # if the lock was taken away, another host may get it soon
+                self.doubt()
+            return Loss(lost.reason, was_broken)
+        self._publish(until)
+        return None
+
+    def _publish(self, until: float) -> None:
+        if self.has_lock and self.may_be_running:
+            self.until = until
+            self._apply(Change.RENEWED)
+            if self._memory != self._saved:
+                self._save()
+
+    def attend(self) -> float:
+        """Publish a new deadline and feed the watchdog while the agent waits for something else.
+        Return the seconds until that is due again. The next `renew` reports a lost lease."""
+        self.feed()
+        if self.place is not None:
+            with suppress(LeaseLost):
+                self._publish(self.place.check())
+        return min(STEP_S, self.margins.tick_s / 2)
+
+    def prepare_successor(self) -> bool:
+        """Give the next process in this service time for its start, during which nothing renews the
+        lease. Return False if that is not possible now."""
+        if self.place is not None and self.place.is_direct:
+            try:
+                self._queue.extend(self.place)
+            except CallFailed:
+                return False
+        if self.renew() is not None or not self.is_fresh:
+            return False
+        if self.position.claim is not Claim.INHERITED:
+            self.token = 0 if self.place is None else self.place.token
+        self._host.feed(self._watchdog_s, now=True)
+        return True
+
+    def release(self) -> None:
+        """Give up the lease, after the set has stopped or while a hold keeps the lock. Without a
+        quorum, the next `join` revokes the lease."""
+        self.feed()
+        if self.place is not None:
+            self.place.give_back()
+        elif self.lease:
+            with suppress(CallFailed):
+                self._queue.revoke(self.lease)
+        self.place = None
+        self._apply(Change.RELEASED)
+
+    # ---- the set
+
+    def permit(self) -> None:
+        """Let the set's units start. This host has all their locks, or a hold."""
+        assert self.place is not None
+        self.until = self.place.until
+        self._apply(Change.PERMITTED)
+        self._save()
+
+    def arm(self) -> bool:
+        """Start fencing, if the lease has the margins for it and the watchdog daemon works. Return
+        whether the set is fenced. The file is written first, because a watchdog daemon that exits
+        looks for it afterwards."""
+        place, files = self.place, self._files
+        is_possible = self.margins.fences and allows(self.position, Change.ARMED)
+        if is_possible and place is not None and files.has_watchdog_daemon():
+            until = place.until
+            if self._has_time(until):
+                if (
+                    self._save_fence(until)
+                    and files.has_watchdog_daemon()
+                    and self._has_time(until)
+                ):
+                    self._apply(Change.ARMED)
+                else:
+                    self._save_fence(None)
+        return self.is_fenced
+
+    def _has_time(self, until: float) -> bool:
+        return self._host.now() < until - self.margins.term_s
+
+    def doubt(self, patience_s: float = 0.0) -> None:
+        """Record that the set may be running without the lock. Unless a renewal confirms the lock,
+        the stop must begin in `patience_s` seconds."""
+        self.until = min(self.until, self._host.now() + patience_s + self.margins.term_s)
+        self._apply(Change.DOUBTED)
+
+    def forbid(self) -> None:
+        """Close the start guard."""
+        self._apply(Change.FORBIDDEN)
+        self._save()
+
+    def stopped(self) -> None:
+        """Record that nothing of the set is left on this host."""
+        self.until = math.inf
+        self._apply(Change.STOPPED)
+        self._save()
+
+    @property
+    def _memory(self) -> Memory:
+        return Memory(self.lease, self.until if self.may_be_running else None, self.margins)
+
+    def _save(self) -> None:
+        """Write the state for the watchdog daemon, the start guard and the next process."""
+        self._saved = self._memory
+        if self.is_fenced and self.may_be_running:
+            self._save_fence(self.until)
+        try:
+            self._files.remember(self._saved, permits=self.position.is_guard_open)
+        except OSError as error:
+            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
+
+    def _save_fence(self, until: float | None) -> bool:
+        try:
+            self._files.save_fence(until)
+        except OSError as error:
+            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
+            return False
+        return True
+
+    # ---- holds
+
+    def save_hold(self, lease: int | None) -> None:
+        """Begin a hold with this lease, or end the hold. Raises OSError."""
+        if lease == self.hold == self._files.hold():
+            return
+        if lease:  # the deadline is suspended first, so that the disk may take its time
+            self.hold = lease
+            self._apply(Change.HOLD_BEGUN)
+        self._save()
+        self.feed()
+        self._files.save_hold(lease)
+        if not lease:
+            self.hold = None
+            self._apply(Change.HOLD_ENDED)
+
+    def inherit(self) -> None:
+        """End a hold whose locks pass to this host's own lease. Raises OSError."""
+        self._apply(Change.GRANTED)
+        self.permit()
+        self.save_hold(None)
+        self.arm()
+
+    # ---- time
+
+    @property
+    def must_stop(self) -> bool:
+        return self._left(self.margins.term_s) <= 0
+
+    @property
+    def must_kill(self) -> bool:
+        return self._left(self.margins.kill_s) <= 0
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether at least half of the time between a renewal and the stop is left, or no deadline
+        applies."""
+        return self._left(self.margins.term_s) >= (self.margins.ttl_s - self.margins.term_s) / 2
+
+    def pause(self) -> None:
+        self.feed()
+        end = self._host.now() + self.within(min(STEP_S, self.margins.tick_s))
+        while (left_s := end - self._host.now()) > 0 and not self.nap(left_s):
+            pass
+
+    def nap(self, seconds: float) -> bool:
+        """Sleep like `Host.pause`. A renewal is published immediately, and also ends the sleep."""
+        end = self._host.now() + seconds
+        is_interrupted = self._host.pause(seconds)
+        # With a short TTL, a restarted node must be found before the agent's next round.
+        if self._host.now() < end or self.margins.tick_s < STEP_S:
+            self.attend()
+        return is_interrupted
+
+    def within(self, seconds: float) -> float:
+        """Return `seconds`, or less if a deadline or systemd's watchdog needs attention sooner."""
+        return min(self._before_deadline(seconds), self._watchdog_s / 3)
+
+    def _before_deadline(self, seconds: float) -> float:
+        ahead = [self._left(self.margins.term_s), self._left(self.margins.kill_s)]
+        return min([seconds, *(each for each in ahead if each > 0)])
+
+    def become_ready(self) -> None:
+        self._is_ready = True
+        self.feed()
+
+    def feed(self) -> None:
+        if self._is_ready:
+            self._host.feed(self._watchdog_s)
+
+    @property
+    def _watchdog_s(self) -> float:
+        """The timeout of systemd's watchdog for the agent.
+
+        If the agent freezes, the next one must still have time to kill the set. Addresses remove
+        themselves at the deadline, so their agent is replaced only after that has happened. With a
+        lease that is not direct, their processes may be those of an earlier release."""
+        margins, place = self.margins, self.place
+        if self._left(margins.ttl_s / 2) > WATCHDOG_S:
+            return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
+        if margins.stops_at_once and place is not None and place.is_direct:
+            return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
+        return WATCHDOG_S * margins.tick_s
+
+    def _left(self, margin_s: float) -> float:
+        return math.inf if self.hold else self.until - margin_s - self._host.now()
+
+    def _patience(self) -> float:
+        """Return the timeout of the next call to the node. `attend` feeds the watchdog during all
+        calls, except the one that opens the session."""
+        self.feed()
+        least = self.margins.tick_s / 2
+        limit = self.within if self.place is None else self._before_deadline
+        return least if self.must_kill else max(least, limit(TIMEOUT_S))
+
+
+def _recovered(memory: Memory, files: Files) -> Position:
+    """Return the position in which the previous process has left this host."""
+    run = Run.STOPPED
+    if memory.until is not None:
+        run = Run.PERMITTED if files.permits() else Run.FORBIDDEN
+    claim = Claim.INHERITED if memory.lease else Claim.NO_LEASE
+    return Position(claim, run, Enforcer.WATCHDOG if files.is_fenced() else Enforcer.AGENT)

@@ -1,0 +1,1 @@
+"""Errors, exit statuses and small utilities that the other folders and raftctl share."""

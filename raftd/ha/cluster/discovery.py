@@ -1,0 +1,79 @@
+"""Locates the socket of the local node, or explains why no node is available."""
+
+from __future__ import annotations
+
+import os
+
+from raftd.client import discovery
+from raftd.client.discovery import SeveralDaemons
+from raftd.client.errors import NoDaemon, NotAdmitted
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.systemd import services
+
+CONFIGURATIONS, DATA = "/etc/raftd", "/var/lib/raftd"
+SET_UP = "run `raftd init --tokens` on the first host of a cluster, and `raftd join` on the others"
+_ELSEWHERE = (
+    "set one up with `raftd init` or `raftd join`,"
+    f" or specify another socket with --socket or {discovery.VARIABLE}"
+)
+
+
+def find(node: str | None, socket: str | None) -> str:
+    """Return the path of the daemon's socket. Raises Failure if there is none, or more than one."""
+    if socket == "":
+        raise Failure("--socket '': specify a socket path, or omit the option", ExitCode.USAGE)
+    try:
+        return discovery.find(node, socket)
+    except ValueError as error:
+        raise Failure(f"--node {error}", ExitCode.USAGE) from None
+    except SeveralDaemons as error:
+        raise Failure(_say_which(node, error), ExitCode.USAGE) from None
+    except NotAdmitted as error:
+        sentence = f"not permitted: cannot access {error.path}; run raftctl as root"
+        raise Failure(sentence, ExitCode.NOT_PERMITTED) from None
+    except NoDaemon:
+        raise _nothing_runs(node) from None
+
+
+def is_fresh() -> bool:
+    """Return whether the host has only the package's trial configuration, and has never used it."""
+    import hashlib  # noqa: PLC0415 - only if no node responds
+    from pathlib import Path  # noqa: PLC0415
+
+    try:
+        (file,) = Path(CONFIGURATIONS).glob("*.toml")
+        # raftd.setup.new_file.is_trial: the last line has the SHA-256 of the others.
+        text, _, digest = file.read_bytes().rpartition(b"# ")
+        is_trial = digest.strip() == hashlib.sha256(text).hexdigest().encode()
+        return is_trial and not os.path.lexists(f"{DATA}/{file.stem}")
+    except (OSError, ValueError):
+        return False
+
+
+def _nothing_runs(node: str | None) -> Failure:
+    """Return the Failure for a missing node, with systemd's explanation or with setup advice."""
+    sentence = "No raftd node is running on this host"
+    if node is not None:
+        sentence = f"{node} is not running on this host"
+    found = services.finding(node)
+    if found is None:
+        here = ", ".join(discovery.nodes())
+        return Failure(
+            f"{sentence}; {f'running here: {here}' if here else _ELSEWHERE}", ExitCode.NO_DAEMON
+        )
+    what, log_line = found
+    if is_fresh():
+        what = (
+            f"raftd is not set up: {SET_UP}. To try a single node, run"
+            " `systemctl start raftd@node1`"
+        )
+    failure = Failure(f"{sentence}: {what}", ExitCode.NO_DAEMON)
+    if log_line:
+        failure.add_note(f"Last log line: {log_line}")
+    return failure
+
+
+def _say_which(node: str | None, error: SeveralDaemons) -> str:
+    what = "several nodes are running" if node is None else f"there are two nodes named {node}"
+    return f"{what}; select one: {' or '.join(f'--{name} {value}' for name, value in error.ways)}"

@@ -1,0 +1,64 @@
+"""Reads the keys that begin with a prefix, or their history, page by page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any
+
+from raftd.client.paging import Keys, Past
+from raftd.ha.cluster import encoding
+from raftd.ha.cluster.call_errors import checked_reply
+from raftd.ha.cluster.session import Session
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Event, Item
+
+_NO_OPTIONS: Mapping[str, Any] = MappingProxyType({})
+
+
+def below(
+    session: Session, prefix: str, options: Mapping[str, Any] = _NO_OPTIONS
+) -> dict[str, str]:
+    """Return the keys under `prefix`, without the prefix, and their values. Raises Failure."""
+    return {
+        _text(item["key"]).removeprefix(prefix): _text(item["value"])
+        for page in pages(session, prefix.encode(), options=options)
+        for item in page
+    }
+
+
+def _text(data: str) -> str:
+    return encoding.from_wire(data).decode(errors="replace")
+
+
+def pages(
+    session: Session,
+    prefix: bytes,
+    limit: int | None = None,
+    options: Mapping[str, Any] = _NO_OPTIONS,
+) -> Iterator[list[Item]]:
+    """Yield the keys under `prefix` page by page, so that a large range needs little memory.
+
+    All pages are read at the same revision. `options` may contain `stale` and `revision`."""
+    keys = Keys(prefix, limit=limit, **options)
+    while (call := keys.next_call()) is not None:
+        reply = session.call(call.method, call.within(session.seconds))
+        with checked_reply():  # raftd 0.1 reports no revision
+            items = keys.take(call.answer({"revision": 0} | reply))
+        if items:
+            yield reply["items"]
+
+
+def history_pages(
+    session: Session, parameters: dict[str, Any], count: int
+) -> Iterator[list[Event]]:
+    """Yield the newest `count` changes, one page at a time."""
+    key = encoding.from_wire(parameters["key"])
+    past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
+    while (call := past.next_call()) is not None:
+        reply = session.call(call.method, parameters | call.within(session.seconds))
+        with checked_reply():
+            events = past.take(call.answer(reply))
+        if events:
+            yield reply["events"][: len(events)]

@@ -1,0 +1,177 @@
+"""`Survey`: tells other raftctl commands which hosts run units, and which would run them next."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from raftd.client.protocol import LEASES, NODE
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.session import Session
+from raftd.ha.systemd.unit import elected_name, ip_of
+from raftd.workloads import agents, preferences, services
+from raftd.workloads.keys import AGENTS, DRAINED, MOVES, PREFERENCES, SERVICES
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+
+if TYPE_CHECKING:
+    from raftd.client.calls import Call
+
+T = TypeVar("T")
+
+POLL_S = 0.2
+PATIENCE_S = 20.0
+"""If a move takes longer than this, the health of the source node is checked."""
+
+
+class Survey:
+    """The state of all elected units at one time.
+
+    `units` has the candidates for each unit, starting with the holder. `moves` has the requested
+    target node of each pending move. `drained` has the names of the drained nodes."""
+
+    def __init__(self, session: Session) -> None:
+        """Read the state from the cluster. Raises Failure."""
+        self.moves = below(session, MOVES)
+        self.drained = set(below(session, DRAINED))
+        self._preferences = below(session, PREFERENCES)
+        self.units = units(session)
+
+    def preference(self, unit: str) -> Preference:
+        return preferences.decode(self._preferences.get(unit, ""))
+
+    def runs(self, unit: str) -> Candidate | None:
+        return next(iter(self.units.get(unit, ())), None)
+
+    def next(self, unit: str) -> Candidate | None:
+        """Return the candidate that would take the unit over from its current holder."""
+        able = [each for each in self.units[unit][1:] if not each.cannot_start]
+        return services.choose(
+            able, self.moves.get(unit), self.drained, self.preference(unit).nodes
+        )
+
+    def has_standby(self, unit: str) -> bool:
+        return any(each.works for each in self.units[unit][1:])
+
+    def is_held(self, unit: str) -> bool:
+        return any(each.status.is_held for each in self.units.get(unit, ())[:1])
+
+    def stays(self, unit: str) -> bool:
+        """Return whether the current holder will keep the unit."""
+        if self.is_held(unit) or self.units[unit][0].status in {Status.STUCK, Status.PART}:
+            return True
+        return services.better(self.units[unit], self.moves.get(unit), self.drained) is None
+
+
+def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
+    parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
+    found = services.by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
+    return {
+        unit: services.merge_hold(candidates)
+        for unit, candidates in found.items()
+        if not services.is_only_part(candidates)
+    }
+
+
+def leases(session: Session) -> dict[int, dict[str, Any]]:
+    """Return all leases by their ids, as this host's node knows them. Raises Failure."""
+    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
+    return {each["id"]: each for each in session.call(f"{LEASES}.List", parameters)["leases"]}
+
+
+def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:
+    """Return the unit's candidates from a result of `units`. Raises Failure if it has none."""
+    if name not in found:
+        sentence = f"no host runs {name} or is a standby for it: run `raftctl units` to list units"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    return found[name]
+
+
+def elected(session: Session) -> set[str]:
+    """Return the units that have an agent, or that have not been retired. Raises Failure."""
+    return {*units(session, stale=True), *below(session, SERVICES, {"stale": True})}
+
+
+def unit_named(session: Session, word: str) -> str:
+    """Return the full name of the elected unit that the user means. An IP address, with or without
+    its prefix length, stands for the set that contains it. Raises Failure."""
+    if not (ip := _ip_in(word)):
+        return elected_name(word)
+    recorded = elected(session)
+    found = {name for name in recorded if ip_of(name) == ip}
+    for key, value in () if found else below(session, AGENTS, {"stale": True}).items():
+        if ip in map(ip_of, agents.decode(value).units):
+            found.add(key.rpartition("/")[0])
+    if len(found) > 1:
+        sentence = f"{' and '.join(sorted(found))} contain {ip}: specify one of these units"
+        raise Failure(sentence, ExitCode.USAGE)
+    if not found and f"{word}.service" in recorded:
+        return elected_name(word)  # a service that is named after an address
+    if not found:
+        sentence = f"no elected unit has the address {ip}: run `raftctl units` to list units"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    return found.pop()
+
+
+def _ip_in(word: str) -> str:
+    """Return the canonical form of an IP address, or an empty string for any other word."""
+    from ipaddress import ip_interface  # noqa: PLC0415 - most commands do not need it
+
+    try:
+        return str(ip_interface(word.replace("-", "/")).ip)
+    except ValueError:
+        return ""
+
+
+def why_needed(session: Session, node: str) -> str | None:
+    """Return why the host of `node` should not reboot, or None. The reason is that one of its units
+    is in maintenance mode or has no eligible standby. Raises Failure."""
+    found = Survey(session)
+    for unit, (holder, *_) in sorted(found.units.items()):
+        if holder.node != node:
+            continue
+        if found.is_held(unit):
+            remedy = f"run `raftctl units resume {unit}` to end it"
+            return f"{unit} is in maintenance mode on {node}: {remedy}"
+        if holder.works and not found.has_standby(unit):
+            return f"{unit} has no eligible standby: run `raftctl units` to see why"
+    return None
+
+
+def do(session: Session, call: Call[T]) -> T:
+    """Make a call of the client library. Raises Failure."""
+    reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
+    return call.answer(reply)
+
+
+def until(
+    session: Session, look: Callable[[Survey], T | None], node: str, leaving: Collection[str]
+) -> T:
+    """Repeat the survey until `look` returns a result other than None, and return that result.
+
+    The units in `leaving` should move off `node`. Raises Failure if that node is too unhealthy to
+    pass the request on to its agents."""
+    doubt_at = time.monotonic() + PATIENCE_S
+    while (found := look(now := Survey(session))) is None:
+        if time.monotonic() >= doubt_at:
+            doubt_at = time.monotonic() + PATIENCE_S
+            for unit in leaving:
+                if (holder := now.runs(unit)) and holder.node == node:
+                    _check_node(session, node, unit)
+        time.sleep(POLL_S)
+    return found
+
+
+def _check_node(session: Session, node: str, unit: str) -> None:
+    """Raise Failure if the node reports a problem. A node that applies no entries keeps its agent's
+    lease alive, but the agent sees no new requests."""
+    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
+    for member in status["members"]:
+        if member["name"] == node and member["reachable"] and member.get("problem"):
+            sentence = f"{unit} cannot move off {node} until that node has recovered"
+            remedy = "run `raftctl doctor` for advice"
+            raise Failure(f"{sentence}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)

@@ -1,0 +1,214 @@
+"""The administrator's decisions about this host's copy: `create`, `use`, `discard` and `remove`.
+
+The caller holds the disk's lock. Each function returns a message, or raises Failure. It passes a
+description of what will be lost to `confirm`, which raises an exception unless the user agrees.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftd.client.protocol import KV
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.base.formats import moment
+from raftd.ha.base.plain_files import remove as remove_file
+from raftd.ha.disk import copy as copies
+from raftd.ha.disk import directory, release
+from raftd.ha.disk.copy import Copy
+from raftd.ha.disk.drbd import Drbd, run
+from raftd.ha.disk.store import Store
+from raftd.ha.disk.survey import survey
+from raftd.ha.local.files import Files
+from raftd.workloads import disk_rules as rules
+from raftd.workloads.disks import Disk, Record
+from raftd.workloads.services import agent_of
+
+Confirm = Callable[[str], None]
+CONNECT_S = 30.0
+
+
+def create(store: Store, copy: Copy, lock: int) -> str:
+    """Import the directory into a blank disk.
+
+    The files go directly to the backing device, and DRBD declares it up to date only afterwards. An
+    interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
+    name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
+    not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
+    if copy.look().link == rules.DOWN:
+        drbd.up()
+    if not copy.look().has_data and not _connects(copy):
+        refuse(
+            f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
+            f" and allow TCP port {copy.record.port} between the hosts"
+        )
+    record = store.read_for(copy)
+    if not (view := copy.look()).disk == view.peer_disk == rules.INCONSISTENT:
+        refuse(not_blank)
+    directory.check_unused(path)
+    size_bytes = copy.size_bytes()
+    drbd.down()
+    if not drbd.is_blank():
+        refuse(not_blank)
+    try:
+        directory.fill(copy, size_bytes, lock)
+    except Failure as failure:
+        raise Failure(f"cannot import {path}, which is unchanged: {failure}") from None
+    directory.check_unused(path)
+    drbd.up()
+    store.write_current(record._replace(owners=directory.owners(path)), copy.node)
+    _force(copy)
+    return f"imported {path} into {name}; `raftctl disks` shows the progress of the initial sync"
+
+
+def use(store: Store, copy: Copy, confirm: Confirm) -> str:
+    """Declare this copy current, although it may lack writes."""
+    name, peer = copy.name, copy.peer
+    record = store.read_for(copy)
+    listing = record.listing(copy.node, store.cluster)
+    if rules.is_current(listing, copy.look()):
+        return f"the copy of {name} on {copy.node} is already current"
+    _check_usable(store, copy, record)
+    loss = f"It is unknown whether {peer} has newer data. Any writes that only {peer} has"
+    if listing.peer and not listing.me:
+        since = moment(record.since_ms)
+        loss = f"This copy was recorded as stale at {since}. All writes since about that time"
+    confirm(f"{loss} will be lost. Make sure that {peer} is powered off, or no longer uses {name}.")
+    _check_usable(store, copy, record)  # The peer may have returned meanwhile.
+    store.write_current(record, copy.node)
+    _force(copy)
+    return f"the copy of {name} on {copy.node} is now the current one"
+
+
+def _check_usable(store: Store, copy: Copy, record: Record) -> None:
+    name, peer = copy.name, copy.peer
+    disk, _, members = _survey(store, record)
+    view, listing, theirs = copy.look(), disk.listing(copy.node), disk.reports.get(peer)
+    if not view.has_data:
+        refuse(
+            f"this copy of {name} has no usable data (DRBD reports {view.disk}): use the copy on"
+            f" {peer}, or add --mkfs if the disk is new"
+        )
+    if disk.is_current(peer) or (listing.peer and view.is_peer_good):
+        refuse(f"{peer} has the current copy of {name}: restore the replication link, and wait")
+    if theirs and theirs.view.has_data and (theirs.view.primary or listing.peer > listing.me):
+        refuse(f"{peer} has a newer copy of {name}: run this command there")
+    if listing.peer and peer in record.copies and members.get(peer) and theirs is None:
+        refuse(
+            f"{peer} is running, and may have the current copy: start raftd-replica@{name} there."
+            f" If its copy is lost, run `raftctl disks remove {name}` there"
+        )
+
+
+def _force(copy: Copy) -> None:
+    if not copy.look().primary:
+        Drbd(copy).setup("primary", "--force")
+        release.demote(copy)
+
+
+def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
+    """Resolve a split-brain by overwriting this copy with the peer's."""
+    name, peer, drbd = copy.name, copy.peer, Drbd(copy)
+    _check_discardable(store, copy)
+    if copy.look().is_connected:
+        return f"the copy of {name} on {copy.node} has not diverged, so nothing was discarded"
+    confirm(f"All writes to {name} that {copy.node} has and {peer} lacks will be lost.")
+    _check_discardable(store, copy)
+    if copy.look().link != rules.STANDALONE:
+        drbd.disconnect()
+    try:
+        # DRBD forgets this flag after one connection, and when this host becomes primary.
+        drbd.adm("connect", "--discard-my-data")
+        if not _connects(copy):
+            refuse(f"cannot connect to {peer}: check the replication link, and `journalctl -k`")
+    finally:
+        if copy.look().link == rules.CONNECTING:
+            drbd.disconnect()
+    return f"discarded the changes on {copy.node}; `raftctl disks` shows the progress of the resync"
+
+
+def _check_discardable(store: Store, copy: Copy) -> None:
+    disk, view = _survey(store, store.read_for(copy))[0], copy.look()
+    if disk.listing(copy.node).me or view.primary:
+        refuse(f"this copy of {copy.name} is current or in use: `raftctl disks` shows both copies")
+    if view.disk == rules.DISKLESS:
+        refuse(f"{copy.device} is not attached: run `raftctl doctor`")
+    if not disk.is_current(copy.peer):
+        refuse(
+            f"this may be the only good copy, because the copy on {copy.peer}"
+            f" {disk.describe(copy.peer)}: run `raftctl doctor`"
+        )
+
+
+def remove(store: Store, confirm: Confirm) -> str:
+    """Remove this host's copy, and the record with the last copy. The files stay on the device."""
+    name, copy, record = store.name, copies.find(store.name), store.read()
+    disk, node, members = _survey(store, record or Record())
+    if copy and record and (record.id != copy.record.id or node not in record.hosts):
+        record = None  # This copy has been replaced.
+    others = [each for each in disk.record.copies if each != node and each in members]
+    if copy is None and (record is None or (others and node not in record.copies)):
+        sentence = f"this host has no copy of the disk {name}: `raftctl disks` lists the copies"
+        raise Failure(sentence, ExitCode.NOT_FOUND)
+    current = list(filter(disk.is_current, others))
+    listing = disk.listing(node)
+    may_be_newest = listing.me or not listing.exists
+    if copy is not None:
+        _check_unneeded(copy)
+        if record and others and not current and may_be_newest and copy.look().has_data:
+            refuse(
+                f"this may be the only current copy of {name}: wait for the resync, or remove the"
+                f" copy on {others[0]} first. If that host is lost, use `raftctl members remove`"
+            )
+    confirm(f"{node} will no longer have a copy of {name}. Its DRBD metadata will be erased.")
+    if copy is not None:
+        run("systemctl", "disable", "--now", f"raftd-replica@{name}.service", timeout_s=120)
+    if record and others and may_be_newest:
+        store.write_current(record._replace(copies=tuple(others)), *current)
+    elif record:
+        store.write(record._replace(copies=tuple(others)) if others else None)
+    store.call(f"{KV}.Delete", changes=True, key=store.report_key(node))
+    if copy is None:
+        return f"removed {name} from {node}"
+    _uninstall(copy)
+    return f"removed {name} from {node}; the files on {copy.device} were not erased"
+
+
+def _check_unneeded(copy: Copy) -> None:
+    for unit in Files("").sets_with(copy.mount):
+        remedy = f"systemctl disable --now {agent_of(unit)}"
+        refuse(f"{unit} would start without its data: run `{remedy}` on this host first")
+    if copy.look().primary:
+        refuse(f"{copy.name} is in use: run `systemctl stop {copy.record.directory}` first")
+
+
+def _uninstall(copy: Copy) -> None:
+    """Remove the DRBD resource, its metadata and its files from this host. The metadata must be
+    erased, because DRBD would not notice later changes to the device."""
+    drbd = Drbd(copy)
+    drbd.down()
+    if drbd.disk_id() == copy.record.id:
+        drbd.meta("wipe-md")
+    copy.unmark("state", "diverged", "abandoned", "intact")
+    saved = f"{copies.SAVED}/{copy.name}"
+    for path in (drbd.file, f"{directory.UNITS}/{copy.mount}", f"{saved}.cleared", f"{saved}.json"):
+        remove_file(path)
+    with suppress(Failure):
+        run("systemctl", "daemon-reload")
+
+
+def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
+    """Return the disk with fresh reports, this node's name, and whether each member responds."""
+    found, status = survey(store.session)
+    reports = found[store.name].reports if store.name in found else {}
+    members = {each["name"]: each["reachable"] for each in status["members"]}
+    return Disk(record, reports, store.cluster), status["node"], members
+
+
+def _connects(copy: Copy) -> bool:
+    end = time.monotonic() + CONNECT_S
+    while copy.look().link == rules.CONNECTING and time.monotonic() < end:
+        time.sleep(0.2)
+    return copy.look().is_connected

@@ -1,0 +1,175 @@
+"""`Drbd`: the commands, metadata and resource file of one DRBD 8.4 resource.
+
+Everything that stops a resource uses drbdsetup, because drbdadm fails if any file in /etc/drbd.d
+has an error.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.base.plain_files import text_of
+from raftd.ha.disk import copy as copies
+from raftd.ha.disk.copy import Copy
+
+PROGRAM = "/usr/lib/raftd/disk"
+RESOURCES = "/etc/drbd.d"
+HEADER = "# Written by `raftctl disks add`, which overwrites any changes."
+_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
+_JUST_CREATED = "0000000000000004"
+"""The generation identifier of a disk that has never had data."""
+_HANDLERS = ("fence-peer", "before-resync-source", "split-brain")
+_REQUIRED = {
+    # Without a disk, DRBD would otherwise acknowledge pending writes when it loses the peer.
+    "options": {"on-no-data-accessible": "suspend-io"},
+    "disk": {
+        "fencing": "resource-and-stonith",
+        "on-io-error": "detach",
+        "disk-flushes": "yes",
+        "md-flushes": "yes",
+        "al-updates": "yes",
+    },
+    "net": {
+        "protocol": "C",
+        "allow-two-primaries": "no",
+        **{f"after-sb-{count}pri": "disconnect" for count in range(3)},
+        "rr-conflict": "disconnect",
+    },
+}
+"""The guarantee depends on these options. The file repeats defaults to override `common`."""
+
+
+def run(*words: str, timeout_s: float | None = 30.0, inherits: Sequence[int] = ()) -> str:
+    """Run a program, and return its output. Raises Failure."""
+    try:
+        child = subprocess.Popen(  # noqa: S603
+            words,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=_ENVIRONMENT,
+            errors="replace",
+            pass_fds=inherits,
+        )
+        output, errors = child.communicate(timeout=timeout_s)
+    except OSError as error:
+        advice = "replicated disks need `apt install drbd-utils e2fsprogs kmod`"
+        raise Failure(f"cannot run {words[0]} ({error.strerror}): {advice}") from None
+    except subprocess.TimeoutExpired:
+        child.kill()  # It is not awaited, because it may be blocked on the frozen device.
+        raise Failure(f"`{' '.join(words[:2])}` did not finish within {timeout_s:g} s") from None
+    if child.returncode:
+        reason = " ".join((errors or output).split())[:400] or f"status {child.returncode}"
+        raise Failure(f"{words[0]} failed: {reason}")
+    return output
+
+
+def load_module() -> None:
+    """Load the kernel module. Raises Failure unless it is DRBD 8.4."""
+    if not text_of(copies.STATUS):
+        run("modprobe", "drbd")
+    version = text_of(copies.STATUS).partition(" (")[0].removeprefix("version: ")
+    if not version.startswith("8.4."):
+        refuse(
+            f"raftd supports only DRBD 8.4, but this kernel has DRBD {version}: use the module of"
+            " Debian's standard kernel"
+        )
+
+
+class Drbd:
+    """All methods raise Failure."""
+
+    def __init__(self, copy: Copy) -> None:
+        self._copy = copy
+        self.file = f"{RESOURCES}/{copy.name}.res"
+
+    def setup(self, command: str, *options: str) -> str:
+        return run("drbdsetup", command, str(self._copy.minor), *options)
+
+    def adm(self, *words: str) -> str:
+        return run("drbdadm", *words, self._copy.name)
+
+    def meta(self, *words: str) -> str:
+        where = (str(self._copy.minor), "v08", self._copy.device, "internal")
+        return run("drbdmeta", "--force", *where, *words, timeout_s=300).strip()
+
+    def disconnect(self) -> None:
+        run("drbdsetup", "disconnect", *map(":".join, self._endpoints()), "--force")
+
+    def down(self) -> None:
+        if self._copy.minor in copies.minors():
+            run("drbdsetup", "down", self._copy.name)
+
+    def up(self) -> None:
+        """Attach the backing device, and only then connect."""
+        copy = self._copy
+        load_module()
+        self.down()
+        was_abandoned = copy.is_marked("abandoned")
+        copy.unmark("abandoned", "intact")
+        with suppress(Failure):
+            self.meta("check-resize")  # This moves the metadata if the device has grown.
+        if self.disk_id() != copy.record.id:
+            raise Failure(f"{copy.device} is unreadable, or does not contain the disk {copy.name}")
+        run("drbdsetup", "new-resource", copy.name)
+        run("drbdsetup", "new-minor", copy.name, str(copy.minor), "0")
+        self.adm("attach")
+        if was_abandoned:
+            copy.mark("intact")
+        self.adm("adjust")
+
+    def disk_id(self) -> str:
+        """Return the device UUID, or an empty string if there is no valid metadata."""
+        with suppress(Failure):
+            return self.meta("read-dev-uuid")
+        return ""
+
+    def is_blank(self) -> bool:
+        """Return whether the detached device has never had data through DRBD."""
+        return self.meta("get-gi").startswith(_JUST_CREATED)
+
+    def problem(self) -> str:
+        """Describe a required option or handler that is not in effect, or return ""."""
+        name = self._copy.name
+        try:
+            shown, dumped = run("drbdsetup", "show", name, "--show-defaults"), self.adm("dump")
+        except Failure as failure:
+            return str(failure)
+        found = dict(re.findall(r"(?m)^\s*([\w-]+)\s+([\w-]+);", shown))
+        for options in _REQUIRED.values():
+            for option, value in options.items():
+                if found.get(option, value) != value:  # A disconnected resource has no `net`.
+                    return f"DRBD's option {option} is {found[option]} instead of {value}"
+        missing = [each for each in _HANDLERS if f'"{PROGRAM} {each} {name}"' not in dumped]
+        return f"{self.file} lacks raftd's {missing[0]} handler" if missing else ""
+
+    def write_file(self) -> None:
+        copy = self._copy
+        own, peer = map(" ".join, self._endpoints())
+        device = {"device": f"minor {copy.minor}", "disk": f'"{copy.device}"'}
+        device["meta-disk"] = "internal"
+        timeouts = {"ping-int": "1", "ping-timeout": "30", "connect-int": "2"}
+        secret = {"cram-hmac-alg": "sha256", "shared-secret": f'"{copy.record.secret}"'}
+        sections = _REQUIRED | {
+            "disk": _REQUIRED["disk"] | {"c-min-rate": "10M", "c-fill-target": "1M"},
+            "net": _REQUIRED["net"] | timeouts | secret,
+            "handlers": {each: f'"{PROGRAM} {each} {copy.name}"' for each in _HANDLERS},
+            # drbdadm accepts this name on any host, so the host can be renamed.
+            'on "_this_host"': device | {"address": own},
+            'on "_remote_host"': device | {"address": peer},
+        }
+        lines = [HEADER, f'resource "{copy.name}" {{']
+        for section, options in sections.items():
+            lines += [f"  {section} {{", *(f"    {k} {v};" for k, v in options.items()), "  }"]
+        copies.write_file(self.file, "\n".join([*lines, "}"]), 0o600)
+
+    def _endpoints(self) -> list[tuple[str, str]]:
+        """Return the address family and the address of this host, and then of its peer."""
+        copy, record = self._copy, self._copy.record
+        ips = [record.addresses[record.hosts.index(each)] for each in (copy.node, copy.peer)]
+        port = record.port
+        return [("ipv6", f"[{ip}]:{port}") if ":" in ip else ("ipv4", f"{ip}:{port}") for ip in ips]

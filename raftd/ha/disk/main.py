@@ -1,0 +1,100 @@
+"""`main`: the program /usr/lib/raftd/disk, which DRBD and systemd run as `disk ACTION NAME`.
+
+Writes stall while a handler runs, so each action imports only what it needs.
+"""
+
+# ruff: noqa: PLC0415
+
+from __future__ import annotations
+
+import sys
+import syslog
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from raftd.ha.base.failure import Failure
+from raftd.ha.disk.copy import Copy, load, locked
+from raftd.ha.disk.store import Store
+from raftd.workloads import disk_rules as rules
+
+_FAILED, _PEER_IS_OUTDATED = 1, 4
+"""Every failure must exit with 1. DRBD resumes I/O if fence-peer exits with 3, 4, 5 or 7."""
+_FENCE_S, _RESYNC_S, _PROMOTE_S = 8.0, 3.0, 20.0
+
+
+def main(words: Sequence[str]) -> int:
+    actions: dict[str, Callable[[Copy], None]] = {
+        "fence-peer": lambda copy: _handle(copy, rules.fence_peer, _FENCE_S),
+        "before-resync-source": lambda copy: _handle(copy, rules.before_resync, _RESYNC_S),
+        "split-brain": lambda copy: copy.mark("diverged"),
+        "promote": _promote,
+        "demote": _demote,
+        "replica": _replica,
+    }
+    if len(words) != 2 or words[0] not in actions:
+        print(f"usage: disk {'|'.join(actions)} NAME", file=sys.stderr)
+        return _FAILED
+    action, name = words
+    try:
+        actions[action](load(name))
+    except (Failure, OSError) as error:
+        syslog.openlog("raftd-disk")  # The kernel discards a handler's output.
+        syslog.syslog(syslog.LOG_WARNING, f"{action} failed for the disk {name}: {error}")
+        return _FAILED
+    return _PEER_IS_OUTDATED if action == "fence-peer" else 0
+
+
+def _insist(seconds: float, is_allowed: Callable[[], bool]) -> None:
+    """Retry `is_allowed` while it raises Failure. Raise Failure unless it returns True in time."""
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            if is_allowed():
+                return
+            break
+        except Failure:
+            if time.monotonic() >= end:
+                raise
+            time.sleep(0.2)
+    raise Failure("this copy is not known to be current: run `raftctl disks`")
+
+
+def _handle(copy: Copy, rule: rules.Rule, seconds: float) -> None:
+    store = Store.of(copy)
+    _insist(seconds, lambda: store.decide(copy, rule)[0])
+
+
+def _promote(copy: Copy) -> None:
+    from raftd.ha.disk.drbd import Drbd
+
+    store, drbd = Store.of(copy), Drbd(copy)
+    was_missing = False
+
+    def become_primary() -> bool:
+        nonlocal was_missing
+        is_allowed, record = store.decide(copy, rules.before_promotion)
+        was_missing = not record.listing(copy.node, store.cluster).exists
+        if is_allowed:
+            drbd.setup("primary")  # This fails while the peer is still primary.
+        return is_allowed
+
+    with locked(copy.name):
+        if problem := drbd.problem():
+            raise Failure(f"{problem}: run `raftctl doctor`")
+        _insist(_PROMOTE_S, become_primary)
+        rule = partial(rules.after_promotion, was_missing=was_missing)
+        _insist(_FENCE_S, lambda: store.decide(copy, rule)[0])
+
+
+def _demote(copy: Copy) -> None:
+    from raftd.ha.disk.release import demote
+
+    demote(copy)
+
+
+def _replica(copy: Copy) -> None:
+    from raftd.ha.disk.replica import Replica
+    from raftd.ha.local.host import Host
+
+    Replica(copy, Store.of(copy), Host()).run()

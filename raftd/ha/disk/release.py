@@ -1,0 +1,100 @@
+"""Takes a disk away from its users: `demote` normally, and `abandon` while its I/O is frozen."""
+
+# ruff: noqa: PLC0415 - a move waits for `demote`, which rarely needs more than drbdsetup
+
+from __future__ import annotations
+
+import os
+import signal
+import struct
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
+from raftd.ha.disk.copy import Copy
+from raftd.ha.disk.drbd import Drbd, run
+from raftd.workloads import disk_rules as rules
+
+_ATTEMPTS = 20
+_AT_STATX_DONT_SYNC = 0x4000
+
+
+def demote(copy: Copy) -> None:
+    """Make this host secondary. Kill the processes that keep the disk busy, because the peer cannot
+    take over until they have exited. Raises Failure."""
+    for attempt in range(1, _ATTEMPTS + 1):
+        view = copy.look()
+        if not view.primary:
+            return
+        if view.frozen:
+            raise Failure("I/O is frozen: the replica daemon will release the disk")
+        try:
+            Drbd(copy).setup("secondary")
+        except Failure:
+            if attempt == _ATTEMPTS:
+                raise
+            kill_users(DRBD_MAJOR, copy.minor)
+            time.sleep(0.1)
+            for device, directory in reversed(mounts()):
+                if device == f"{DRBD_MAJOR}:{copy.minor}":
+                    with suppress(Failure):
+                        run("umount", "--recursive", directory, timeout_s=10)
+
+
+def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:
+    """End a freeze without acknowledging the frozen writes. Each step can be repeated. Afterwards,
+    all I/O fails until the resource has been taken down. Raises Failure."""
+    drbd = Drbd(copy)
+
+    def kill() -> None:
+        kill_set()
+        kill_users(DRBD_MAJOR, copy.minor)
+
+    def disconnect() -> None:
+        if copy.look().link != rules.STANDALONE:
+            drbd.disconnect()
+
+    def detach() -> None:
+        if copy.look().is_good:
+            copy.mark("abandoned")
+        drbd.setup("detach", "--force")
+
+    def resume() -> None:
+        drbd.setup("resume-io")
+
+    steps = {"kill": kill, "disconnect": disconnect, "detach": detach, "resume": resume}
+    for each in rules.ABANDONING:
+        steps[each]()
+
+
+def kill_users(major: int, minor: int) -> None:
+    """Send SIGKILL to every process that uses the file system on a device, in any mount namespace.
+    A process that waits for frozen I/O does not exit yet, but never runs its own code again."""
+    import ctypes
+
+    statx, result = ctypes.CDLL(None).statx, ctypes.create_string_buffer(256)
+
+    def is_on_device(path: str) -> bool:
+        # stat(2) could wait indefinitely for an unrelated network file system.
+        has_failed = statx(-1, path.encode(), _AT_STATX_DONT_SYNC, 0, result)
+        return not has_failed and struct.unpack_from("II", result, 136) == (major, minor)
+
+    def has_open(pid: str) -> bool:
+        links = ["cwd", "root", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
+        return any(is_on_device(f"/proc/{pid}/{each}") for each in links)
+
+    def has_mapped(pid: str) -> bool:
+        return f" {major:02x}:{minor:02x} " in text_of(f"/proc/{pid}/maps")
+
+    done = {"1", str(os.getpid())}
+    for uses in (has_open, has_mapped):
+        # A user may have forked during the search.
+        while found := [p for p in set(names_in("/proc")) - done if p.isdecimal() and uses(p)]:
+            done.update(found)
+            for pid in found:
+                program = text_of(f"/proc/{pid}/comm").strip()
+                with suppress(OSError):
+                    os.kill(int(pid), signal.SIGKILL)
+                    print(f"<4>killed {program!a} (process {pid}), which used the disk", flush=True)

@@ -1,0 +1,109 @@
+"""The watchdog daemon /usr/lib/raftd/fence DEVICE, which the service raftd-fence@DEVICE runs.
+
+After SIGTERM, it keeps running until no fenced set is left, and then disarms the watchdog. If it
+exits in any other way, the watchdog resets the host unless a new process starts in time.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from queue import SimpleQueue
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.notify import notify
+from raftd.ha.fence.device import Device
+from raftd.ha.fence.drivers import Unfit, load
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
+
+DEVICE_S = 10.0
+"""How long to wait for the device, which may appear late during boot."""
+_STOP = {signal.SIGTERM, signal.SIGINT}
+_STACK_BYTES = 256 << 10
+_ALL_PAGES_ONCE_USED = 1 | 2 | 4  # mlockall(2): MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
+
+
+def main(argv: Sequence[str], top: str = "") -> int:
+    """Run the daemon and return its exit status. The journal receives its standard error."""
+    if len(argv) != 1:
+        print("usage: fence watchdog0|softdog|ipmi_watchdog", file=sys.stderr)
+        return ExitCode.USAGE
+    signal.pthread_sigmask(signal.SIG_BLOCK, _STOP)
+    try:
+        try:
+            files = WatchdogFiles(top)
+        except (BlockingIOError, PermissionError):
+            raise Unfit("another raftd-fence@ service is running: use only one per host") from None
+        load(argv[0], top)
+        _keep(Device(argv[0], top), files)
+    except Unfit as problem:
+        print(f"<3>{problem}", file=sys.stderr)
+        return problem.code
+    except (OSError, ValueError) as error:
+        print(f"<3>cannot feed the watchdog: {error}", file=sys.stderr)
+        return ExitCode.FAILED
+    return ExitCode.OK
+
+
+def _keep(device: Device, files: WatchdogFiles) -> None:
+    keeper = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
+    _begin(keeper)
+    with suppress(OSError):
+        notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
+    changes: SimpleQueue[frozenset[str]] = SimpleQueue()
+    threading.stack_size(_STACK_BYTES)
+    threading.Thread(target=_note, args=(changes, files), daemon=True).start()
+    _avoid_delays()
+    must_end, late = False, frozenset[str]()
+    while keeper.turn(must_end=must_end):
+        if keeper.late != late:
+            changes.put(late := keeper.late)
+        # If the process is frozen past the timeout, sigtimedwait reports a signal that never came.
+        time.sleep(TURN_S)
+        must_end = bool(signal.sigpending() & _STOP)  # they are blocked, so they stay pending
+
+
+def _begin(keeper: WatchdogFeeder) -> None:
+    """Run the first turn, which opens the device. Retry for DEVICE_S if the device is missing."""
+    give_up_at = time.monotonic() + DEVICE_S
+    while True:
+        try:
+            keeper.turn(must_end=False)
+        except Unfit as problem:
+            if problem.code != ExitCode.NOT_FOUND or time.monotonic() > give_up_at:
+                raise
+            time.sleep(TURN_S)
+        else:
+            return
+
+
+def _avoid_delays() -> None:
+    """Request real-time scheduling and lock memory, so that CPU or disk load causes no reset.
+
+    A container may forbid both."""
+    with suppress(OSError):
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
+    with suppress(ImportError):
+        import ctypes  # noqa: PLC0415 - the first feed must not wait for it
+
+        ctypes.CDLL(None).mlockall(_ALL_PAGES_ONCE_USED)
+
+
+def _note(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:
+    """Record and log imminent resets. Runs in its own thread: the journal and the disk may hang."""
+    before = frozenset[str]()
+    while True:
+        late = changes.get()
+        names = " and ".join(sorted(late))
+        line = f"<2>{names} has not stopped: the watchdog is about to reset this host"
+        with suppress(OSError):
+            files.note_reset(late - before, before - late)
+        with suppress(OSError):
+            print(line if late else "<4>the reset has been averted", file=sys.stderr, flush=True)
+        before = late

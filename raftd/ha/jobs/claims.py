@@ -1,0 +1,211 @@
+"""Claims the next run of a cluster-wide job, and records its result.
+
+The key raftd/jobs/NAME holds the job's last run as JSON. A host claims the next run with a
+compare-and-swap on this key, so no two hosts can claim the same run. The result of a run is written
+to the same key, whose history therefore shows the earlier runs. A retry of a failed run belongs to
+the same period, so it does not delay the next run.
+
+The leader's clock decides whether the next run is due. If it is far from the clocks of most hosts,
+their time is used instead. A host whose own clock disagrees with most hosts runs no job.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from raftd.client.protocol import KV
+from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import encoding, keys
+from raftd.ha.cluster.session import Session
+from raftd.ha.jobs import losses
+from raftd.workloads import clocks, jobs
+from raftd.workloads.jobs import Run
+from raftd.workloads.keys import JOBS
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Event, Status
+
+T = TypeVar("T")
+
+_PATIENCE_S = 30.0
+_PAUSE_S = 0.25
+_SKEW_MS = 5000
+"""The leader's clock is ignored if it differs from the majority's time by more than this."""
+_PASSING = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
+"""Transient errors, which clear soon after a boot, an election or a restart of raftd."""
+
+
+class Job:
+    """A job that runs once per period in the whole cluster.
+
+    After a transient error, such as a missing quorum, the methods retry for a tenth of the period,
+    up to 30 seconds. --timeout overrides this time."""
+
+    def __init__(self, session: Session, name: str, every_ms: int) -> None:
+        self._session = session
+        self._name = name
+        self._every_ms = every_ms
+        own = session.timeout
+        self._patience = min(_PATIENCE_S, every_ms / 10_000) if own is None else own
+
+    def claim(self, run: str, *, retries: int = 0, waits: bool = False) -> Run | None:
+        """Claim the next run under the unique ID `run`.
+
+        A failed run is retried up to `retries` times per period. Set `waits` if this process waits
+        for the run to finish.
+
+        Returns None if this host must run the job now. If it is not due yet, returns the last run.
+        Raises Failure if that cannot be determined.
+        """
+
+        def attempt() -> Run | None:
+            while True:
+                last = last_run(self._session, self._name)
+                if last is not None and last.id == run:
+                    return None  # an earlier attempt succeeded, but its response was lost
+                known = losses.Losses(self._session)
+                now_ms, is_leaders = self._time_ms(known.status)
+                record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
+                record["boot"] = losses.this_boot()
+                if not is_leaders:  # raftctl 0.2 would take the time of the log entry
+                    record["period_began_ms"] = now_ms
+                if waits:
+                    record["process"] = losses.this_process()
+                if last is not None and not self._is_due(last, now_ms):
+                    last = last._replace(lost=known.why(last))
+                    if not last.has_failed or last.retry >= retries:
+                        return last
+                    record |= _period(last, last.retry + 1)
+                if self._replace(last, record):
+                    return None
+
+        return self._patiently(attempt)
+
+    def end(self, run: str, result: str) -> None:
+        """Record the result of the run whose ID begins with `run`, unless a newer run exists."""
+
+        def attempt() -> None:
+            last = last_run(self._session, self._name)
+            if last is not None and last.id.startswith(run) and last.result is None:
+                record = {"run": last.id, "every_ms": last.every_ms, "started_ms": last.started_ms}
+                self._replace(last, record | _period(last, last.retry) | {"result": result})
+
+        self._patiently(attempt)
+
+    def _patiently(self, attempt: Callable[[], T]) -> T:
+        end = time.monotonic() + self._patience
+        while True:
+            self._session.timeout = max(_PAUSE_S, end - time.monotonic())
+            try:
+                return attempt()
+            except Failure as failure:
+                if failure.code not in _PASSING or time.monotonic() + _PAUSE_S >= end:
+                    raise
+            finally:
+                self._session.close()
+            time.sleep(_PAUSE_S)
+
+    def _is_due(self, last: Run, now_ms: int) -> bool:
+        if jobs.is_in_the_future(last, now_ms, self._every_ms):
+            raise Failure(
+                f"the last run has a start time in the future, {formats.moment(last.started_ms)};"
+                f" if the clocks are now correct, run `raftctl kv delete {JOBS}{self._name}`"
+            )
+        return now_ms - last.period_began_ms >= self._every_ms
+
+    def _time_ms(self, status: Status) -> tuple[int, bool]:
+        """Return the cluster's current time, and whether it comes from the leader's clock."""
+        own_ms = time.time_ns() // 1_000_000
+        leader = status.get("leader")
+        ahead = {each["name"]: each.get("clock_ms") for each in status["members"]}
+        ahead_ms = ahead.get(leader or "")
+        if ahead_ms is None:
+            raise Failure("no quorum: this node has no known leader", ExitCode.NO_QUORUM)
+        known = [each for each in ahead.values() if each is not None]
+
+        def most_agree(with_ms: int) -> bool:
+            return sum(self._is_close(each - with_ms) for each in known) * 2 > len(known)
+
+        if most_agree(0):
+            agreed_ms, leaders_ms = clocks.agreed_ms(own_ms, known), own_ms + ahead_ms
+            is_right = abs(leaders_ms - agreed_ms) <= _SKEW_MS and self._is_close(ahead_ms)
+            return (leaders_ms if is_right else agreed_ms), is_right
+        if self._is_close(ahead_ms):
+            raise Failure(
+                f"the clock of the leader {leader} disagrees with most hosts: run `raftctl status`"
+                " to see which clock is wrong"
+            )
+        raise Failure(
+            f"the clocks of this host and of {leader} differ by {formats.duration(abs(ahead_ms))},"
+            " more than a tenth of the period: check them with timedatectl"
+        )
+
+    def _is_close(self, difference_ms: int) -> bool:
+        return abs(difference_ms) * 10 <= self._every_ms
+
+    def _replace(self, last: Run | None, record: dict[str, Any]) -> bool:
+        """Store `record`. Return False instead if the key has changed since `last` was read."""
+        key = _key(self._name)
+        parameters = {
+            "compare": [{"key": key, "modified": 0 if last is None else last.revision}],
+            "then": [{"put": key, "value": encoding.wire(json.dumps(record).encode())}],
+            "timeout_ms": self._session.timeout_ms,
+        }
+        return self._session.call(f"{KV}.Txn", parameters, changes=True)["succeeded"] is True
+
+
+def _period(run: Run, retry: int) -> dict[str, int]:
+    """Return the fields that record the period of `run`, if its start time does not imply them."""
+    if retry or run.period_began_ms != run.started_ms:
+        return {"retry": retry, "period_began_ms": run.period_began_ms}
+    return {}
+
+
+def last_run(session: Session, name: str) -> Run | None:
+    """Return the job's last run, or None if it has never run or its key was deleted."""
+    events = _history(session, name, 1)
+    return _run(name, events[0]) if events else None
+
+
+def last_runs(session: Session, name: str, count: int) -> list[Run]:
+    """Return up to `count` runs that are still in the key's history, newest first."""
+    runs: dict[str, Run] = {}
+    for event in _history(session, name, 2 * count):
+        run = _run(name, event)
+        if run is not None:
+            runs.setdefault(run.id, run)  # its end is newer than its claim
+    return list(runs.values())[:count]
+
+
+def names(session: Session) -> list[str]:
+    """Return the names of all jobs that have run."""
+    return list(keys.below(session, JOBS))
+
+
+def _history(session: Session, name: str, count: int) -> list[Event]:
+    parameters = {"key": _key(name), "limit": count, "timeout_ms": session.timeout_ms}
+    events: list[Event] = session.call(f"{KV}.History", parameters)["events"]
+    return events
+
+
+def _run(name: str, event: Event) -> Run | None:
+    """Return the run as it was after this event, or None if the key was deleted."""
+    value = event.get("value")
+    if value is None:
+        return None
+    try:
+        return jobs.read(
+            encoding.from_wire(value), event["node"], event["time_ms"], event["revision"]
+        )
+    except (LookupError, ValueError):
+        sentence = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
+        raise Failure(sentence) from None
+
+
+def _key(name: str) -> str:
+    return encoding.wire(f"{JOBS}{name}".encode())

@@ -1,0 +1,84 @@
+"""Installs and removes the drop-in that makes systemd run a service once for the whole cluster.
+
+systemd starts the service if `raftctl once` exits with 0. It silently skips the service if the
+status is 1 to 254, even if raftctl has been removed. A shell therefore converts every status other
+than 0 and NOT_DUE into 255, which makes the service fail.
+"""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.systemd.unit import check_loaded
+
+_PATH = "/etc/systemd/system/{}.d/raftd-once.conf"
+_TEXT = """\
+# Written by `raftctl once --install {unit}`. To remove it, use --uninstall.
+[Unit]
+After=raftd-nodes.target
+
+[Service]
+# After {not_due}, the job is skipped, because it has run. 255 is for all errors: the service fails.
+ExecCondition=+/bin/sh -c "{command} || exit $$(($$? == {not_due} ? {not_due} : 255))"
+ExecStopPost=-+{command} --ended
+"""
+
+
+def install(unit: str, words: Sequence[str]) -> Path:
+    """Write the drop-in and return its path. The command `words` decides whether the unit runs."""
+    for word in words:
+        if not word.isprintable() or {*word} & {*"\"'\\"}:
+            sentence = f"cannot write {word!r} into a unit file: use a path without quotes,"
+            raise Failure(f"{sentence} backslashes and control characters", ExitCode.USAGE)
+    check_loaded(unit, _systemctl("show", "-P", "LoadState", unit))
+    path = Path(_PATH.format(unit))
+    command = shlex.join(words).replace("%", "%%").replace("$", "$$")
+    text = _TEXT.format(unit=unit, command=command, not_due=int(ExitCode.NOT_DUE))
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    except OSError as error:
+        raise _cannot("write", path, error) from None
+    _systemctl("daemon-reload")
+    return path
+
+
+def uninstall(unit: str) -> Path:
+    """Remove the drop-in and return its path."""
+    path = Path(_PATH.format(unit))
+    try:
+        path.unlink()
+    except FileNotFoundError:
+        sentence = f"{path} does not exist: this host starts {unit} without consulting the cluster"
+        raise Failure(sentence, ExitCode.NOT_FOUND) from None
+    except OSError as error:
+        raise _cannot("remove", path, error) from None
+    with suppress(OSError):  # the directory contains other files
+        path.parent.rmdir()
+    _systemctl("daemon-reload")
+    return path
+
+
+def _cannot(do: str, path: Path, error: OSError) -> Failure:
+    sentence = f"cannot {do} {path}: {error.strerror}"
+    if isinstance(error, PermissionError):
+        return Failure(f"{sentence}; use sudo", ExitCode.NOT_PERMITTED)
+    return Failure(sentence)
+
+
+def _systemctl(*words: str) -> str:
+    try:
+        done = subprocess.run(  # noqa: S603 - our own words
+            ("/usr/bin/systemctl", *words), capture_output=True, text=True, check=False
+        )
+    except OSError as error:
+        raise Failure(f"cannot run systemctl: {error.strerror}") from None
+    if done.returncode != 0:
+        raise Failure(f"systemctl {words[0]}: {done.stderr.strip()}")
+    return done.stdout.strip()

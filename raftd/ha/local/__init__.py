@@ -1,0 +1,1 @@
+"""The sets of this host. Nothing here knows about the cluster."""

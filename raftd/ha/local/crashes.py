@@ -1,0 +1,104 @@
+"""`Crashes`: detects a crash loop, which systemd hides by restarting the service each time.
+
+A crash is a run of a unit that systemd has logged as failed, and has then restarted automatically.
+A clean exit lacks the first message, and a restart by an administrator lacks the second. The
+journal is the only record of both, because systemd resets a unit's result at each restart. It is
+read only after a unit of the set has started or stopped.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Sequence
+
+from raftd.ha.local.host import Command, Host
+from raftd.ha.local.settings import CrashLimit
+from raftd.quantities import duration
+
+FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
+"""The MESSAGE_ID of "Failed with result": see `journalctl --list-catalog`."""
+RESTARTED = "5eb03494b6584870a536b337290809b3"
+"""The MESSAGE_ID of "Scheduled restart job"."""
+SETTLE_S = 1.0
+"""The time that journald gets to store a message. It also limits how often the journal is read."""
+TIMEOUT_S = 20.0
+RECENT_S = 30.0
+"""A crash loop counts only for this long after its last crash, so a recovered set does not move."""
+_MOST_MESSAGES = 1000
+
+
+class Crashes:
+    """Counts the crashes since this host started the set. Call `poll` often; it never blocks."""
+
+    def __init__(self, limit: CrashLimit, host: Host) -> None:
+        self._limit = limit
+        self._host = host
+        self._began = host.now()
+        self._invocations: Sequence[str] | None = None
+        self._seen: dict[str, float] = {}
+        """When each crash was first seen, by the id of the invocation that crashed."""
+        self._due = math.inf
+        """When to read the journal next."""
+        self._query: Command | None = None
+        self._query_ends = 0.0
+
+    @property
+    def failure(self) -> str:
+        """A description of the crash loop, or an empty string if there is none."""
+        (count, window_s), now = self._limit, self._host.now()
+        times = [each for each in self._seen.values() if each > now - window_s]
+        if not times or len(times) < count or max(times) < now - RECENT_S:
+            return ""
+        return f"has failed ({count} or more crashes in {duration(round(window_s * 1000))})"
+
+    def poll(self, units: Sequence[str], invocations: Sequence[str]) -> None:
+        """Start or collect a journal query, if one is due.
+
+        `invocations` must change whenever one of the `units` starts or stops."""
+        now = self._host.now()
+        if self._limit.most and self._invocations not in (None, invocations):
+            self._due = min(self._due, now + SETTLE_S)
+        self._invocations = invocations
+        if self._query is None and now >= self._due:
+            since_s = min(now - self._began, self._limit.window_s)
+            self._due, self._query_ends = math.inf, now + TIMEOUT_S
+            self._query = self._host.fork(JournalQuery(units, since_s))
+        elif self._query is not None and (self._query.has_ended() or now >= self._query_ends):
+            self._seen = {each: self._seen.get(each, now) for each in crashed(self.close())}
+
+    def close(self) -> str:
+        """End the query of the journal, if there is one, and return its output."""
+        query, self._query = self._query, None
+        return "" if query is None else query.close()
+
+
+class JournalQuery:
+    """The work of a child process, which prints the two kinds of messages as JSON lines."""
+
+    def __init__(self, units: Sequence[str], since_s: float) -> None:
+        self.units = units
+        self.since_s = since_s
+
+    def __call__(self) -> None:
+        words = (
+            *("journalctl", "--quiet", "--boot", "--output=json", f"--lines={_MOST_MESSAGES}"),
+            *("--output-fields=MESSAGE_ID,INVOCATION_ID", f"--since=-{self.since_s:.3f}s"),
+            *("_PID=1", f"MESSAGE_ID={FAILED}", f"MESSAGE_ID={RESTARTED}"),
+            *(f"UNIT={each}" for each in self.units),
+        )
+        os.dup2(2, 1)
+        os.execvp(words[0], words)  # noqa: S606
+
+
+def crashed(journal: str) -> set[str]:
+    """Return the ids of the invocations that have both failed and been restarted."""
+    found: dict[str, set[str]] = {FAILED: set(), RESTARTED: set()}
+    for line in journal.splitlines():
+        try:
+            entry = json.loads(line)
+            found[entry["MESSAGE_ID"]].add(entry["INVOCATION_ID"])
+        except (ValueError, LookupError, TypeError):
+            continue  # a warning of journalctl, or a truncated line
+    return found[FAILED] & found[RESTARTED]

@@ -1,0 +1,299 @@
+"""`Runner`: finds, guards, starts and watches the set on this host. `Stopper` stops it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from raftd.ha.local.admission import Sets, Verdict, judge, unsaved_sets
+from raftd.ha.local.dependencies import failed_dependency
+from raftd.ha.local.files import Files
+from raftd.ha.local.foreign import Foreign
+from raftd.ha.local.host import Host, address_program
+from raftd.ha.local.systemctl import CHANGING_S, Systemctl, Wait
+from raftd.ha.systemd.unit import ADDRESS, Unit
+from raftd.ha.systemd.unit_set import (
+    Graph,
+    SetUnit,
+    comparable,
+    foreign_slices,
+    further_locks,
+    mount_users,
+)
+
+UNSEEN_S = 60.0
+"""How often systemd is queried even if neither a file nor the list of units shows a change."""
+FOLLOW_S = 2.0
+"""How often the agent looks for processes that have left their control group."""
+HELPER_S = 2.0
+"""A part that exits cleanly within this time after the start, while the elected service has
+processes of its own, is a helper. Its exit is not a failure of the set."""
+
+
+class Runner:
+    """The set's units on this host. This class knows nothing about the lock or the cluster."""
+
+    def __init__(self, name: str, host: Host, files: Files, *, fences: bool) -> None:
+        self.fences = fences
+        self._name = name
+        self._host = host
+        self._files = files
+        self.systemctl = Systemctl(host)
+        self.members = files.members()
+        self.further_locks = further_locks(self.members)
+        """The locks that the set needs in addition to the lock of its elected unit."""
+        self.foreign = Foreign(name, host)
+        self.units: dict[str, Unit] = {}
+        """The state of each member as systemd last reported it. Empty until `refresh`."""
+        self.comparable: list[str] = []
+        """The names of the set's units in a form that other hosts can compare with their own."""
+        self.generation: int | None = None
+        """`Files.generation` when the set was last discovered. None forces a new discovery."""
+        self._guards: set[str] = set()
+        """The units that need a start guard: the members, and other users of their mounts."""
+        self._follow_at = 0.0
+        self._hints: dict[str, set[str]] = {}
+        self._started: set[str] = set()
+        """The template instances that were running on this host at the last `is_outdated`."""
+        self.invocations: list[str] = []
+        """The invocation ID of each member, as of the last `watch`."""
+        self._ask_at = 0.0
+        self._since: dict[str, str] = {}
+        """The start time of each unit that must run, as of the last `watch`. It is kept apart from
+        `units`, so that `refresh` cannot hide a restart."""
+        self._was_active: set[str] = set()
+        """The units that have been seen active since the last `start`."""
+        self._was_sound: set[str] = set()
+        """The units that have been seen in a state other than "failed" since the last `start`."""
+        self._helpers: set[str] = set()
+        """The parts that exited cleanly right after the start: see HELPER_S."""
+        self._started_at = 0.0
+        self._former: list[SetUnit] = []
+        """The addresses that no longer belong to the set, but remain members until they stop."""
+        self._daemons: dict[str, str] = {}
+        """The invocation IDs of units that have a daemon, but would stay active without it. That is
+        how systemd runs init scripts."""
+
+    # ---- what belongs to the set
+
+    def is_outdated(self) -> bool:
+        """Return whether the set must be rediscovered, because systemd was reloaded, has started an
+        instance of a template for parts, or has stopped a former member."""
+        started = {each for each in self._files.started() if "@" in each}
+        new, self._started = started - self._started - self.units.keys(), started
+        templates = {each for m in self.members for each in self._hints.get(m.name, ())}
+        if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
+            self.generation = None
+        has_left = any(self.units[each.name].has_ended for each in self._former)
+        return has_left or self._files.generation() != self.generation
+
+    def refresh(self, wait: Wait) -> Verdict:
+        """Discover the members, save them, and reload systemd if their start guards must change."""
+        files, is_first = self._files, not self.units
+        if (generation := files.generation()) != self.generation:
+            self._hints = files.hints()
+        graph = self.graph(wait, self._hints)
+        graph.load([self._name, *(each.name for each in self.members)])
+        while True:
+            saved = files.other_sets()
+            others = {**saved, **unsaved_sets(graph, files)}
+            verdict = judge(graph, self._name, others, fences=self.fences)
+            members, former = verdict.members, []
+            if not is_first:
+                members = members or files.members()
+                former = self._still_running(members, graph, others)
+            members = members + former
+            users = mount_users(graph, members)
+            if self._save(members, saved, users):
+                break
+        self.comparable = comparable(graph, members)
+        names = {each.name for each in members}
+        if is_first:
+            members = [*members, *verdict.strays]
+        if any(each.name.startswith(ADDRESS) for each in members):
+            address_program()  # there is no time to import it when the lease is about to expire
+        units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
+        self.members, self.further_locks = members, further_locks(members)
+        guards = names.union(users)
+        has_changed = is_first or guards != self._guards
+        self._guards = guards
+        self._take(units)
+        self._host.forget(self.units)
+        self.generation, self._ask_at, self._former = generation, 0.0, former
+        if has_changed and guards != files.guarded():
+            self.systemctl.do(wait, "daemon-reload")
+        return verdict
+
+    def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
+        """Return the addresses that were removed from the unit's file but are still running."""
+        known = {each.name for some in (members, *others.values()) for each in some}
+        former = [m for m in self.members if m.role == "address" and m.name not in known]
+        return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
+
+    def _save(
+        self, members: list[SetUnit], others: dict[str, list[SetUnit]], users: dict[str, str]
+    ) -> bool:
+        try:
+            self._files.register()
+            self._files.save_users(users)
+            return self._files.save(members, others)
+        except OSError as error:
+            self._host.log(f"cannot save the set, so its start guards may be outdated: {error}")
+            return True
+
+    # ---- starting and watching
+
+    @property
+    def root(self) -> Unit:
+        return self.units.get(self._name, Unit())
+
+    @property
+    def is_up(self) -> bool:
+        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
+        return self.root.is_active and all(unit.is_active for unit in needed)
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether a unit that must run is starting, stopping or waiting for its restart."""
+        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
+        return any(not unit.is_active and not unit.has_ended for unit in needed)
+
+    @property
+    def unstarted(self) -> list[str]:
+        """The units added to the running set, which a reload of systemd does not start."""
+        needed = [each.name for each in self.members if self._must_run(each)]
+        return [n for n in needed if self.units[n].has_ended and n not in self._was_active]
+
+    def left(self) -> list[str]:
+        """Return the members that have not stopped, or have left processes behind."""
+        return [each.name for each in self.members if self.is_left(each)]
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether no member has started or stopped since the last `watch`. It only reads files."""
+        return [self._files.invocation(each.name) for each in self.members] == self.invocations
+
+    def was_started(self) -> bool:
+        """Return whether any member is running. This only reads files, so it is cheap to poll."""
+        if any(self._host.processes(m.group) for m in self.members if m.name.endswith(".slice")):
+            return True
+        return any(self._files.invocation(each.name) for each in self.members)
+
+    def start(self, wait: Wait) -> None:
+        """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
+        self._was_active, self._was_sound, self._helpers = set(), set(), set()
+        self.foreign.prepare_start(self.units)
+        for each in foreign_slices(self.members):
+            self._host.seal(each.group, is_sealed=False)
+        if self.root.has_ended:
+            pulled = {name for each in self.members if each.starts for name in self._pulls(each)}
+            names = [each.name for each in self.members if each.starts and each.name not in pulled]
+            names = list(dict.fromkeys([self._name, *names]))
+        else:
+            needed = [each.name for each in self.members if self._must_run(each)]
+            names = [name for name in needed if self.units[name].has_ended]
+        self._ask_at = 0.0
+        if names:
+            self.systemctl.do(wait, "start", "--", *names)
+        self._started_at = self._host.now()
+
+    def _pulls(self, member: SetUnit) -> tuple[str, ...]:
+        return self.units[member.name].pulls
+
+    def watch(self, wait: Wait, *, asks: bool = False) -> bool:
+        """Update `units`. Return True if a unit that must run was started or stopped."""
+        if self._host.now() >= self._follow_at:
+            self._follow_at = self._host.now() + FOLLOW_S
+            for each in self.members:
+                self._host.escaped(each.name, each.group)
+        invocations = [self._files.invocation(each.name) for each in self.members]
+        gone = [name for name in self.units if name in self._daemons and self.is_empty(name)]
+        asks |= any(self.units[name].is_active for name in gone)
+        if not asks and invocations == self.invocations and self._host.now() < self._ask_at:
+            return False
+        before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
+        self.update(wait)
+        self._watch_daemons(gone)
+        if is_early and self.has_processes(self._name, self.root.group):
+            parts = [each.name for each in self.members if each.role == "part"]
+            self._helpers.update(name for name in parts if self.units[name].state == "inactive")
+        self.invocations = invocations
+        self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
+        self._was_sound.update(name for name, unit in self.units.items() if unit.state != "failed")
+        self._ask_at = self._host.now() + (CHANGING_S if self.is_changing else UNSEEN_S)
+        needed = [each.name for each in self.members if self._must_run(each)]
+        seen, self._since = self._since, {name: self.units[name].since for name in needed}
+        return any(seen.get(name, before[name].since) != self._since[name] for name in needed)
+
+    def _watch_daemons(self, gone: Collection[str]) -> None:
+        """Mark a unit as failed if it is still active although its daemon has exited.
+
+        The units in `gone` had no processes before systemd was queried, so a restart cannot be the
+        reason."""
+        known, self._daemons = self._daemons, {}
+        for name, unit in self.units.items():
+            if unit.forks and unit.remains:
+                invocation = self._files.invocation(name)
+                is_known, is_steady = known.get(name) == invocation, unit.state == "active"
+                if is_known or (is_steady and not self.is_empty(name)):
+                    self._daemons[name] = invocation
+                if is_known and is_steady and name in gone:
+                    self.units[name] = unit._replace(state="failed", result="no process is left")
+
+    def is_empty(self, name: str) -> bool:
+        return self._host.is_empty(name, self.units[name].group)
+
+    def failure(self, *, was_up: bool) -> str | None:
+        """Describe how the set has failed or stopped, or return None if it has not. A failed unit
+        takes precedence over one that has merely stopped, because it may be the cause."""
+        ended = [each.name for each in self.members if self._has_failed(each, was_up=was_up)]
+        if not ended:
+            return None
+        name = min(ended, key=lambda name: self.units[name].state != "failed")
+        how = self.units[name].how_ended(was_active=name in self._was_active)
+        return how if name == self._name else f"has failed ({name} {how})"
+
+    def failed_dependency(self, wait: Wait) -> str:
+        """Describe the unit outside the set that has prevented the start, if there is one."""
+        return failed_dependency(self.known_graph(wait), [m.name for m in self.members if m.starts])
+
+    def _has_failed(self, member: SetUnit, *, was_up: bool) -> bool:
+        unit = self.units[member.name]
+        # A unit that has joined a running set starts with it only the next time.
+        was_started = member.starts and not was_up
+        if unit.state == "failed" and member.role != "triggered" and not unit.was_skipped:
+            return was_started or member.name in self._was_sound
+        was_started |= member.name in self._was_active
+        return unit.has_ended and was_started and self._must_run(member)
+
+    def _must_run(self, member: SetUnit) -> bool:
+        unit = self.units[member.name]
+        may_end = unit.ends_by_itself or unit.was_skipped or bool(unit.triggered_by)
+        may_end |= member.name in self._helpers
+        return member.name == self._name or (member.starts and not may_end)
+
+    def is_left(self, member: SetUnit) -> bool:
+        has_ended = self.units[member.name].has_ended
+        return not has_ended or self.has_processes(member.name, member.group)
+
+    def has_processes(self, name: str, group: str) -> bool:
+        return bool(self._host.processes(group) or self._host.escaped(name, group))
+
+    # ---- systemd
+
+    def graph(self, wait: Wait, hints: Mapping[str, Collection[str]] | None = None) -> Graph:
+        return Graph(lambda names: self.systemctl.ask(names, wait), hints or {})
+
+    def known_graph(self, wait: Wait) -> Graph:
+        """Return a graph that asks systemd only about units outside the set."""
+        graph = self.graph(wait)
+        graph.units.update(self.units)
+        return graph
+
+    def update(self, wait: Wait) -> None:
+        names = [each.name for each in self.members] or [self._name]
+        self._take(dict(zip(names, self.systemctl.ask(names, wait), strict=True)))
+
+    def _take(self, units: dict[str, Unit]) -> None:
+        self.units = units
+        for each in self.members:
+            self._host.escaped(each.name, each.group, units[each.name].pids)

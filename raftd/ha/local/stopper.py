@@ -1,0 +1,112 @@
+"""`Stopper`: stops the set on this host through systemd, or kills it without systemd."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftd.ha.local.host import Host
+from raftd.ha.local.runner import Runner
+from raftd.ha.local.stop_order import deadlocked
+from raftd.ha.local.systemctl import CHANGING_S, Wait
+from raftd.ha.systemd.unit import ADDRESS
+from raftd.ha.systemd.unit_set import SetUnit, foreign_slices, inside
+
+
+class Stopper:
+    def __init__(self, runner: Runner, host: Host) -> None:
+        self._runner = runner
+        self._host = host
+
+    def stop(self, wait: Wait) -> list[str]:
+        """Make one attempt to stop the set, and return the members that are left.
+
+        Mounts are stopped last, when no process of the set uses them."""
+        runner = self._runner
+        self._stop([each for each in runner.members if each.role != "mount"], wait)
+        if runner.is_outdated() or any(map(self._may_change_the_set, runner.members)):
+            runner.refresh(wait)
+        rest = [each for each in runner.members if runner.is_left(each)]
+        if all(each.role == "mount" for each in rest):
+            self._stop(rest, wait)
+        return runner.left()
+
+    def _may_change_the_set(self, member: SetUnit) -> bool:
+        """Return whether this member makes it necessary to rediscover the set during a stop.
+
+        By now another unit may need a mount, or a socket may have a service for each connection.
+        A discovery takes many calls of systemctl, while the lease may be about to expire."""
+        runner = self._runner
+        if member.name.endswith(".mount"):
+            unit = runner.units[member.name]
+            users = {*unit.pulled_by, *unit.triggers} - {each.name for each in runner.members}
+            return bool(users) and not runner.fences
+        return member.name.endswith(".socket")
+
+    def _stop(self, members: Sequence[SetUnit], wait: Wait) -> None:
+        runner = self._runner
+        if not members:
+            return
+        look_at = self._host.now() + CHANGING_S
+        knows_processes = not runner.root.has_ended  # a start was interrupted otherwise
+
+        def look_meanwhile() -> None:
+            nonlocal look_at, knows_processes
+            wait()
+            if self._host.now() >= look_at and (self._host.must_end or not knows_processes):
+                self._unblock(wait)
+                look_at, knows_processes = self._host.now() + CHANGING_S, True
+
+        runner.systemctl.do(look_meanwhile, "stop", "--", *(each.name for each in members))
+        runner.update(wait)
+        self._kill_leftovers(members)
+
+    def _unblock(self, wait: Wait) -> None:
+        """Stop the units whose stop jobs are deadlocked with the agent's. That can happen only
+        while the agent itself is being stopped."""
+        runner = self._runner
+        runner.update(wait)
+        graph = runner.known_graph(wait)
+        if names := deadlocked(graph, runner.units):
+            self._kill_leftovers(runner.members)
+            words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
+            runner.systemctl.do(wait, *words)
+
+    def _kill_leftovers(self, members: Sequence[SetUnit]) -> None:
+        runner = self._runner
+        for each in members:
+            if runner.units[each.name].has_ended and runner.has_processes(each.name, each.group):
+                self._host.tell(f"killing leftover processes of {each.name}")
+                self._host.kill(each.name, each.group)
+
+    def prepare_stop(self) -> None:
+        """Decide which stop commands survive a kill. Call this before the first `stop`."""
+        runner = self._runner
+        active = [name for name, unit in runner.units.items() if unit.remains and unit.is_active]
+        runner.foreign.prepare_stop(
+            runner.units, [name for name in active if runner.is_empty(name)]
+        )
+
+    def kill(self) -> None:
+        """Kill the set's processes. This needs neither systemd nor a container engine.
+
+        A mount's umount survives, and so does a stop command that nothing can replace. Services
+        with such a command come last, because examining their processes may wait for a disk."""
+        runner = self._runner
+        # The guard does not protect a slice that is still active, and the engine may be about to
+        # start a container.
+        for each in foreign_slices(runner.members):
+            self._host.seal(each.group, is_sealed=True)
+        spared = runner.foreign.spared
+        kept = [each for each in runner.members if each.name in spared or each.role == "mount"]
+        for each in runner.members:
+            can_be_killed = each.name.endswith((".service", ".socket", ".slice"))
+            if each.name.endswith(".slice") and (inner := inside(each, kept)):
+                self._host.kill_except_groups(each.group, [m.group for m in inner])
+            elif can_be_killed and each not in kept and not each.name.startswith(ADDRESS):
+                self._host.kill(each.name, each.group)
+        for each in runner.members:
+            if each.name.startswith(ADDRESS):
+                self._host.remove_address(each.name, each.group)
+        for name, _, _, group in kept:
+            if name in spared:
+                self._host.kill_except_stop_commands(name, group, was_empty=spared[name])

@@ -1,0 +1,44 @@
+"""`Systemctl`: the agent's interface to systemd.
+
+systemd may take arbitrarily long to respond. Each method therefore takes a function `wait`, calls
+it repeatedly in the meantime, and propagates its exceptions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from raftd.ha.local.host import Host
+from raftd.ha.systemd.unit import Unit, read, show
+
+Wait = Callable[[], None]
+
+CHANGING_S = 0.5
+"""How often systemd is queried while a unit starts or stops, or while systemd does not respond."""
+
+
+class Systemctl:
+    """Runs a new systemctl process for each call."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+
+    def ask(self, names: Sequence[str], wait: Wait) -> list[Unit]:
+        """Return the properties of these units, retrying until systemd responds."""
+        while True:
+            found = read(self.do(wait, *show(*names)))
+            if len(found) == len(names) and found[-1].state:
+                return found
+            again = self._host.now() + CHANGING_S
+            while self._host.now() < again:
+                wait()
+
+    def do(self, wait: Wait, *words: str) -> str:
+        """Run systemctl with these arguments, and return its output."""
+        command = self._host.begin(*words)
+        try:
+            while not command.has_ended():
+                wait()
+        finally:
+            output = command.close()
+        return output

@@ -1,0 +1,104 @@
+"""Restarts this host's node while no other node restarts or reboots.
+
+A restart takes the same turn as a reboot, so the two exclude each other. Its turn has a lease,
+because no timer releases the turn after an interrupted restart.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from raftd.client import calls
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.survey import do, leases
+from raftd.ha.local.files import Files
+from raftd.ha.reboot import turns
+from raftd.ha.reboot.steps import Postponed, danger, problem, wait_until_none
+from raftd.ha.reboot.this_host import RebootHost
+from raftd.workloads.reboots import NO_BOOT, Turn
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+TURN_S = 300
+"""If a node does not come back, no other node restarts or reboots for this long."""
+RECOVERY_S = 60.0
+"""The time that a restarted node has to catch up."""
+ABSENCE_S = 5.0
+"""A service on this host must tolerate the absence of its node for at least this long."""
+
+
+def restart_node(session: Session, host: RebootHost, unit: str) -> str:
+    """Restart the systemd unit of the node, and return the node's name when the node works again.
+
+    Raises Postponed if it is not this host's turn, and Failure."""
+    if not host.try_lock():
+        raise Postponed("another `raftctl restart` or `raftctl reboot` is running on this host")
+    if host.is_stopping():
+        raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
+    name, lease = _take_turn(session, host)
+    try:
+        wait_until_none(session, host, danger)
+        _check_services(session)
+    except BaseException:
+        _release(session, lease)
+        raise
+    session.close()
+    host.restart(unit)
+    _wait_for_recovery(session, host, unit)
+    _release(session, lease)
+    return name
+
+
+def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
+    """Return the name of the node and the lease of its turn."""
+    before = turns.read(session)
+    status: Status = fetch_status(session)  # type: ignore[assignment]
+    if before is not None and turns.is_in_use(before, status):
+        raise Postponed(turns.describe(before, status))
+    name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
+    lease = do(session, calls.grant(TURN_S)).id
+    # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
+    if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
+        _release(session, lease)
+        raise Postponed("another host took the turn first")
+    return name, lease
+
+
+def _release(session: Session, lease: int) -> None:
+    with suppress(Failure):  # the lease then expires
+        do(session, calls.revoke(lease))
+
+
+def _check_services(session: Session) -> None:
+    """Raise Failure if a service that runs here would lose its lock during the restart.
+
+    A direct lease is never at risk: the node extends it by the grace period before it stops."""
+    for name in sorted(Files("").elected()):
+        files = Files(name)
+        memory = files.recall()
+        if memory is None or not files.permits() or files.hold() is not None:
+            continue
+        is_short = memory.margins.ttl_s - memory.margins.term_s < ABSENCE_S
+        if is_short and not leases(session).get(memory.lease, {}).get("direct"):
+            sentence = f"refused: {name} runs on this host, and its ttl is too short for a restart"
+            raise Failure(f"{sentence} of the node: run `raftctl drain` first", ExitCode.REFUSED)
+
+
+def _wait_for_recovery(session: Session, host: RebootHost, unit: str) -> None:
+    end = host.monotonic() + RECOVERY_S
+    while True:
+        try:
+            turns.read(session)  # only a node that has caught up can serve this read
+            wait_until_none(session, host, problem)
+        except Failure as failure:
+            if host.monotonic() >= end:
+                why = str(failure).removeprefix("refused: ")
+                raise Failure(f"{unit} was restarted, but is not healthy: {why}") from None
+            session.close()
+            host.sleep(1.0)
+        else:
+            return

@@ -1,0 +1,182 @@
+"""The steps of a rolling reboot: take the turn, reboot, and release the turn after the reboot.
+
+A step can be interrupted at any point. The next step reads the turn, checks whether the host has
+rebooted since it took the turn, and continues from there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import findings
+from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.survey import why_needed
+from raftd.ha.reboot import turns, work
+from raftd.ha.reboot.this_host import CHECKS, RebootHost
+from raftd.workloads.reboots import Turn, is_overdue
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.answers import Status
+
+_PAUSE_S = 1.0
+
+
+class Postponed(Exception):
+    """This host cannot reboot or restart its node yet. This is not an error: try again later."""
+
+
+class Steps:
+    def __init__(
+        self,
+        session: Session,
+        host: RebootHost,
+        drain: Callable[[], object],
+        undrain: Callable[[], object],
+        say: Callable[[str, str], None],
+    ) -> None:
+        """`say` reports progress. It takes an event name for programs and a message for people."""
+        self._session = session
+        self._host = host
+        self._drain = drain
+        self._undrain = undrain
+        self._say = say
+
+    def next(self, why_not: Callable[[], str | None]) -> None:
+        """Perform the next step that is due on this host. Raises Postponed, Failure.
+
+        `why_not` returns why this host should not reboot now, or None."""
+        if not self._host.try_lock():
+            raise Postponed("another `raftctl reboot` is running on this host")
+        turn, status = turns.read(self._session), self._status()
+        name = status["node"]
+        if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
+            self._finish(turn)
+            turn = None
+        ours = turn if turn is not None and turn.node == name else None
+        if ours is not None and self._host.is_stopping():
+            raise Postponed("this host is already rebooting")
+        theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
+        if theirs is not None and is_overdue(theirs, self._now_ms(status)):
+            sentence = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
+            raise Failure(sentence, ExitCode.REFUSED)
+        if (reason := why_not()) is not None:
+            if ours is not None:  # the step that took it was interrupted
+                self._give_back(ours)
+            self._say("nothing", reason)
+            return
+        if theirs is not None:
+            raise Postponed(turns.describe(theirs, status))
+        ours = ours or self._take(turn, name)
+        try:
+            self._reboot(ours)
+        except Postponed:
+            self._host.allow_installing()
+            raise
+
+    def _finish(self, turn: Turn) -> None:
+        """Check this host's health after its reboot, and release the turn.
+
+        The node has already caught up, because it was able to read the turn."""
+        wait_until_none(self._session, self._host, problem)
+        if (failure := self._host.failing_check()) is not None:
+            sentence = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
+            raise Failure(sentence, ExitCode.FAILED)
+        self._give_back(turn)
+        self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
+
+    def _take(self, before: Turn | None, name: str) -> Turn:
+        status = wait_until_none(self._session, self._host, danger)
+        self._check_idle(name)
+        own = turns.member(status, name)
+        drained = own is not None and own.get("drained") is True
+        wanted = Turn(name, self._host.boot_id(), drained, self._now_ms(status))
+        turns.take(self._session, before, wanted)
+        turn = turns.read(self._session)
+        if turn is None or turn.node != name:
+            self._host.allow_installing()
+            raise Postponed("another host took the turn first")
+        return turn
+
+    def _reboot(self, turn: Turn) -> None:
+        try:
+            wait_until_none(self._session, self._host, danger)  # again, now with the turn
+            self._check_idle(turn.node)
+            self._drain()
+            self._check_idle(turn.node)  # a job may have begun, or a standby failed
+            self._say("reboots", f"rebooting {turn.node}")
+            self._host.reboot()
+        except BaseException:
+            if not self._host.is_stopping():
+                with suppress(Failure):  # the next step then releases the turn
+                    self._give_back(turn)
+            raise
+
+    def _check_idle(self, name: str) -> None:
+        """Raise Postponed if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
+        reason = next(work.unfinished(self._session, self._host), None)
+        if reason := reason or self._why_blocked(name):
+            raise Postponed(reason)
+        if self._host.is_installing():
+            raise Postponed("apt or dpkg is changing packages on this host")
+
+    def _why_blocked(self, name: str) -> str | None:
+        """Return the finding that blocks a reboot, as a message, or None.
+
+        The findings come from this node's state, so call this after a linearizable read."""
+        status = self._status()
+        if "findings" not in status:  # the daemon is still raftd 0.1
+            return why_needed(self._session, name)
+        for each in status["findings"]:
+            if each["blocks_reboot"]:
+                return f"{findings.sentence(each)}; run `raftctl doctor` for a suggested fix"
+        return None
+
+    def _give_back(self, turn: Turn) -> None:
+        if not turn.drained:
+            self._undrain()
+        turns.give_back(self._session, turn)
+
+    def _status(self) -> Status:
+        return fetch_status(self._session)  # type: ignore[return-value]
+
+    def _now_ms(self, status: Status) -> int:
+        return turns.agreed_ms(status, int(self._host.time() * 1000))
+
+
+def wait_until_none(
+    session: Session, host: RebootHost, find: Callable[[Status], str | None]
+) -> Status:
+    """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
+    end = host.monotonic() + session.seconds
+    while True:
+        status: Status = fetch_status(session)  # type: ignore[assignment]
+        if (reason := find(status)) is None:
+            return status
+        if host.monotonic() >= end:
+            raise Failure(f"refused: {reason}", ExitCode.REFUSED)
+        host.sleep(_PAUSE_S)
+
+
+def problem(status: Status) -> str | None:
+    """Return why this node is not healthy yet, or None."""
+    own = turns.member(status, status["node"])
+    if own is None:
+        return f"{status['node']} is not a member"
+    if trouble := own.get("problem"):
+        return f"{own['name']}: {trouble}"
+    return None if status["writable"] else f"the cluster cannot write: {status.get('reason')}"
+
+
+def danger(status: Status) -> str | None:
+    """Return why it is unsafe to stop this node, or None."""
+    if not status["writable"]:
+        return f"the cluster cannot write: {status.get('reason')}"
+    if status["node"] not in status["must_not_stop"]:
+        return None
+    silent = [each["name"] for each in status["members"] if not each["reachable"]]
+    why = f"no response from {', '.join(silent)}" if silent else "run `raftctl status` for details"
+    return f"the cluster cannot write without {status['node']}: {why}"

@@ -1,0 +1,1 @@
+"""systemd's units and control groups."""

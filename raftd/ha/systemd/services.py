@@ -1,0 +1,95 @@
+"""Queries systemd about units, mainly to explain why no raftd@NAME node has a socket on this host.
+
+Queries have a short timeout, and return nothing if systemd is absent or does not respond.
+"""
+
+from __future__ import annotations
+
+import os
+
+from raftd.ha.base.text import clean, cut
+
+PATIENCE_S = 1.0
+"""The timeout for each systemctl or journalctl call."""
+_LONGEST = 160
+_DIRECTORY = "/etc/raftd"
+_FINDINGS = {
+    "failed": "{unit} has failed: run `journalctl -u {unit}` for details",
+    "activating": "{unit} is starting: run `journalctl -u {unit}` to see its progress",
+    "inactive": "{unit} is stopped: run `systemctl start {unit}` to start it",
+}
+"""The message for each state of a unit, most severe first."""
+
+
+def finding(node: str | None) -> tuple[str, str] | None:
+    """Describe what is wrong with the unit of `node`, or of any node, and what to do about it.
+
+    The second string is the unit's last log line if the unit has failed, and empty otherwise."""
+    # --all includes stopped units, but only those that systemd has loaded. Others must be named.
+    known = [f"raftd@{file.removesuffix('.toml')}.service" for file in _configurations()]
+    properties = "--property=Id,ActiveState,SubState"
+    shown = _said("systemctl", "show", "--all", properties, "raftd@*.service", *known)
+    units: dict[str, str] = {}
+    for block in shown.split("\n\n"):
+        found = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
+        unit = found.get("Id", "").removesuffix(".service")
+        if node is None or unit == f"raftd@{node}":
+            is_failing = found.get("SubState", "").startswith("auto-restart")
+            units.setdefault("failed" if is_failing else found.get("ActiveState", ""), unit)
+    for state, sentence in _FINDINGS.items():
+        if state in units:
+            unit = units[state]
+            return sentence.format(unit=unit), last_line(unit) if state == "failed" else ""
+    return None
+
+
+def state(unit: str, name: str = "ActiveState") -> str:
+    """Return one property of a unit."""
+    return _said("systemctl", "show", "--value", f"--property={name}", "--", unit).strip()
+
+
+def names(start: str) -> list[str]:
+    """Return the names of all services that begin with `start`, excluding templates."""
+    shown = _said("systemctl", "list-unit-files", "--no-legend", "--plain", f"{start}*.service")
+    units = [line.split()[0] for line in shown.splitlines() if line.strip()]
+    return [unit for unit in units if not unit.endswith("@.service")]
+
+
+def _configurations() -> list[str]:
+    """Return the names of the node configuration files on this host."""
+    try:
+        return [name for name in sorted(os.listdir(_DIRECTORY)) if name.endswith(".toml")]  # noqa: PTH208
+    except OSError:
+        return []
+
+
+def last_line(unit: str) -> str:
+    options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
+    lines = _said("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
+    return cut(clean(lines[0]), _LONGEST, "...")
+
+
+def last_errors(unit: str) -> list[str]:
+    """Return the last log lines of a unit that has failed on this host. Needs journal access."""
+    if state(unit) != "failed" or not (run := state(unit, "InvocationID")):
+        return []
+    options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
+    said = _said("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
+    return [cut(clean(line), _LONGEST, "...") for line in said.splitlines()]
+
+
+def _said(*command: str) -> str:
+    import subprocess  # noqa: PLC0415 - it would slow every command
+
+    try:
+        done = subprocess.run(  # noqa: S603 - our own words
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return done.stdout.decode(errors="replace")
