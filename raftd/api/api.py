@@ -10,21 +10,21 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import SystemRandom
 
-from raftd.api.clients import Clients
-from raftd.api.cluster import Cluster
-from raftd.api.endpoints import Endpoints
-from raftd.api.exports import Exports
-from raftd.api.health import ClusterHealth
-from raftd.api.intervals import Intervals
-from raftd.api.keys import MemberKeys
-from raftd.api.leases import Leases
-from raftd.api.locks import Locks
-from raftd.api.members import Members
+from raftd.api.admin.cluster import Cluster
+from raftd.api.admin.exports import Exports
+from raftd.api.admin.keys import MemberKeys
+from raftd.api.admin.members import Members
+from raftd.api.auth.clients import Clients
+from raftd.api.diagnosis.health import ClusterHealth
+from raftd.api.kv.endpoints import Endpoints
+from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
+from raftd.api.leases.leases import Leases
+from raftd.api.leases.locks import Locks
+from raftd.api.leases.remote_leases import RemoteLeases
+from raftd.api.leases.session_files import SessionFiles
 from raftd.api.metrics.metrics import Metrics
-from raftd.api.remote_leases import RemoteLeases
-from raftd.api.session_files import SessionFiles
-from raftd.api.store import Store
-from raftd.api.watches import Watches
 from raftd.node.node import Node
 
 

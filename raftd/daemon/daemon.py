@@ -19,8 +19,8 @@ import trio
 
 import raftd
 from raftd.api.api import Api
-from raftd.api.publishing import publish_node
-from raftd.api.session_files import SessionFiles
+from raftd.api.auth.publishing import publish_node
+from raftd.api.leases.session_files import SessionFiles
 from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config, ConfigError

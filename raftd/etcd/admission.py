@@ -18,11 +18,11 @@ from pathlib import Path
 import msgspec
 import trio
 
-from raftd.api import client_list
-from raftd.api.access import Caller
 from raftd.api.api import Api
-from raftd.api.logins import Login
-from raftd.api.rights import Rights
+from raftd.api.auth import client_list
+from raftd.api.auth.logins import Login
+from raftd.api.base.access import Caller
+from raftd.api.base.rights import Rights
 from raftd.config import lifetimes, port_tls
 from raftd.config.etcd import Etcd
 from raftd.http.client_tls import ClientTls

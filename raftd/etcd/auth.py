@@ -7,10 +7,10 @@ from functools import partial
 
 import trio
 
-from raftd.api import password_hash
-from raftd.api.client_list import MAX_NAME
-from raftd.api.logins import Login
-from raftd.api.recent_logins import Source
+from raftd.api.auth import password_hash
+from raftd.api.auth.client_list import MAX_NAME
+from raftd.api.auth.logins import Login
+from raftd.api.auth.recent_logins import Source
 from raftd.errors import Busy, CallFailed
 from raftd.etcd import status
 from raftd.etcd.attempts import LoginSource

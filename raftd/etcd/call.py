@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.answer import Answer
+from raftd.api.base.access import Caller
+from raftd.api.base.answer import Answer
 from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.messages import Message

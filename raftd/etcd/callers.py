@@ -16,8 +16,8 @@ import msgspec
 import trio
 
 from raftd.api.api import Api
-from raftd.api.clients import PAUSE
-from raftd.api.logins import Login, is_token
+from raftd.api.auth.clients import PAUSE
+from raftd.api.auth.logins import Login, is_token
 from raftd.errors import CallFailed
 from raftd.etcd import status
 from raftd.etcd.admission import Admission

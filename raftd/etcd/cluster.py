@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import msgspec
 
-from raftd.api.endpoints import Endpoint
+from raftd.api.kv.endpoints import Endpoint
 from raftd.config.settings import InvalidSetting
 from raftd.config.urls import Url, parse_url
 from raftd.etcd import status

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from raftd.api.revisions import Change
+from raftd.api.kv.revisions import Change
 from raftd.etcd.call import MAX_REQUEST_BYTES, Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.responses import fill_item

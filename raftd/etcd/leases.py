@@ -13,7 +13,7 @@ from itertools import islice
 
 import trio
 
-from raftd.api.sessions import LeaseValidity
+from raftd.api.leases.sessions import LeaseValidity
 from raftd.errors import Busy, NoQuorum
 from raftd.etcd import status
 from raftd.etcd.call import Call

@@ -13,8 +13,8 @@ from typing import TypeVar
 import trio
 from msgspec.structs import replace
 
-from raftd.api.access import Action, Caller, check
-from raftd.api.answer import Answer
+from raftd.api.base.access import Action, Caller, check
+from raftd.api.base.answer import Answer
 from raftd.errors import (
     Busy,
     CallFailed,

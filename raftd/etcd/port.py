@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from raftd.api.api import Api
-from raftd.api.limits import Limits
+from raftd.api.base.limits import Limits
 from raftd.config.etcd import Etcd
 from raftd.etcd import kv, methods, status
 from raftd.etcd.admission import Admission

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from raftd.api.access import Action, Caller, check
+from raftd.api.base.access import Action, Caller, check
 from raftd.etcd import responses
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb

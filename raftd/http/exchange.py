@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from raftd.api.limits import LITTLE
+from raftd.api.base.limits import LITTLE
 from raftd.http.output import Pieces
 
 if TYPE_CHECKING:

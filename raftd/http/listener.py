@@ -4,7 +4,8 @@
     await nursery.start(listener.serve, [Url("127.0.0.1", 9723)])
 
 At the connection limit, a new connection replaces one that has not yet completed its handshake and
-sent data, so unidentified peers cannot displace clients. Beyond that, raftd.api.budget decides.
+sent data, so unidentified peers cannot displace clients. Beyond that, raftd.api.base.budget
+decides.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ from functools import partial
 
 import trio
 
-from raftd.api.budget import Budget
-from raftd.api.limits import Limits
+from raftd.api.base.budget import Budget
+from raftd.api.base.limits import Limits
 from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client, Connection, Session
 from raftd.http.exchange import Exchange

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftd.api.client_list import MAX_NAME, UNNAMED
+from raftd.api.auth.client_list import MAX_NAME, UNNAMED
 from raftd.config import x509
 
 

@@ -10,9 +10,9 @@ from functools import partial
 import trio
 
 from raftd import exposition
-from raftd.api.access import Caller
 from raftd.api.api import Api
-from raftd.api.limits import Limits
+from raftd.api.base.access import Caller
+from raftd.api.base.limits import Limits
 from raftd.config.metrics import Metrics
 from raftd.http.exchange import NO_MEMORY, TEXT, Exchange, Headers
 from raftd.http.listener import Listener

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from raftd.api.client_list import CLIENTS, Client, clients_in
+from raftd.api.auth.client_list import CLIENTS, Client, clients_in
 from raftd.state_machine import database
 from raftd.state_machine.errors import OSErrors
 from raftd.state_machine.kv import reading

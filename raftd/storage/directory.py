@@ -9,7 +9,7 @@
     hard-state   raftd.storage.hard_state
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots
-    sessions/    raftd.api.session_files; missing until a client has asked for such a file
+    sessions/    raftd.api.leases.session_files; missing until a client has asked for such a file
     state/       raftd.state_machine.database
 
 `node-id` is written first, with incarnation 0. While the incarnation is 0, the node has neither

@@ -1,6 +1,6 @@
 """One client's connection: starts its calls in order, and replies to them in the same order.
 
-raftd.api.poller decides when the connection is read. A client may send more calls before the
+raftd.api.base.poller decides when the connection is read. A client may send more calls before the
 first is answered. They run at the same time, and most of them need no task (raftd.varlink.tasks).
 When too much is in flight, the connection is not read until there is room.
 
@@ -17,9 +17,9 @@ from typing import Any
 
 import trio
 
-from raftd.api.limits import Limits, Memory, OutOfMemory
+from raftd.api.base.limits import Limits, Memory, OutOfMemory
+from raftd.api.base.poller import Poller
 from raftd.api.metrics.requests import OK, REJECTED
-from raftd.api.poller import Poller
 from raftd.scheduler.future import Future
 from raftd.scheduler.turns import Owner
 from raftd.varlink import message, protocol

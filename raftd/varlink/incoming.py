@@ -11,7 +11,7 @@ from collections import deque
 
 import trio
 
-from raftd.api.limits import Limits, Memory, OutOfMemory
+from raftd.api.base.limits import Limits, Memory, OutOfMemory
 from raftd.varlink.message import Malformed
 
 _PIECE = 1 << 16

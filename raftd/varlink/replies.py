@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.api.limits import LITTLE, Limits, Memory
+from raftd.api.base.limits import LITTLE, Limits, Memory
 
 logger = logging.getLogger("raftd.varlink")
 

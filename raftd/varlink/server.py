@@ -17,9 +17,9 @@ from pathlib import Path
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.budget import Budget
-from raftd.api.limits import Limits
+from raftd.api.base.access import Caller
+from raftd.api.base.budget import Budget
+from raftd.api.base.limits import Limits
 from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.turns import Owner, Turns
 from raftd.varlink import message, protocol

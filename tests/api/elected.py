@@ -5,11 +5,11 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.leases import Leases
-from raftd.api.locks import Locks
-from raftd.api.store import Store
-from raftd.api.watches import Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
+from raftd.api.leases.leases import Leases
+from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
 from raftd.raft.state import Settings
 from tests.node import cluster as fake

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from raftd import errors
-from raftd.api.access import Caller
 from raftd.api.api import Api
+from raftd.api.base.access import Caller
 from raftd.errors import Code
 from raftd.raft.changes import RemoveMember
 from raftd.state_machine import features

@@ -6,11 +6,11 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from raftd.api import lock_queue
-from raftd.api.access import Caller
 from raftd.api.api import Api
-from raftd.api.limits import Memory
-from raftd.api.sessions import Session
+from raftd.api.base.access import Caller
+from raftd.api.base.limits import Memory
+from raftd.api.leases import lock_queue
+from raftd.api.leases.sessions import Session
 from raftd.state_machine import pace
 from raftd.state_machine.kv.commands import DeletePrefix, Get, Put, Txn
 from raftd.state_machine.kv.queries import History, decode_query

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from raftd import errors
-from raftd.api.leases import Leases
-from raftd.api.session_files import SessionFiles
-from raftd.api.store import Store
+from raftd.api.kv.store import Store
+from raftd.api.leases.leases import Leases
+from raftd.api.leases.session_files import SessionFiles
 from raftd.node.requests.lease_times import GRACE
 from raftd.raft.changes import DemoteMember
 from raftd.wire.client_messages import SessionsRequest

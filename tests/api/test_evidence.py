@@ -5,8 +5,8 @@ import random
 import pytest
 import trio
 
-from raftd.api.access import DAEMON
 from raftd.api.api import Api
+from raftd.api.base.access import DAEMON
 from raftd.node.admin import clocks
 from raftd.workloads import agents, keys, services
 from raftd.workloads.agents import (

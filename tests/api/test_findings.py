@@ -10,8 +10,8 @@ import msgspec
 import pytest
 import trio
 
-from raftd.api.access import DAEMON
 from raftd.api.api import Api
+from raftd.api.base.access import DAEMON
 from raftd.findings import CODES
 from raftd.node.admin.status import Status
 from raftd.node.diagnosis import host as files

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.api.access import DAEMON
 from raftd.api.api import Api
+from raftd.api.base.access import DAEMON
 from raftd.api.diagnosis.disks import findings
 from raftd.workloads import agents, disks
 from raftd.workloads.condition import Service

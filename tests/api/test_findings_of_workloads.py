@@ -6,8 +6,8 @@ import os
 import pytest
 import trio
 
-from raftd.api.access import DAEMON, Caller
 from raftd.api.api import Api
+from raftd.api.base.access import DAEMON, Caller
 from raftd.errors import NotPermitted
 from raftd.ha.jobs import losses
 from raftd.state_machine.kv.locks import key_of

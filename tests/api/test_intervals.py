@@ -8,7 +8,7 @@ import trio
 
 from raftd import errors
 from raftd.api.api import Api
-from raftd.api.revisions import Change
+from raftd.api.kv.revisions import Change
 from raftd.errors import Code
 from raftd.state_machine import features
 from raftd.state_machine.kv import selecting

@@ -13,11 +13,11 @@ import trio.lowlevel
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api import renewer
-from raftd.api.access import Caller
-from raftd.api.leases import SESSION_TTL_MS, Leases
-from raftd.api.sessions import LeaseValidity, Session
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.leases import renewer
+from raftd.api.leases.leases import SESSION_TTL_MS, Leases
+from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.node.peers.peers import AnyMessage
 from raftd.raft.state import Settings
 from raftd.scheduler.future import Future

@@ -15,13 +15,13 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api.access import Caller
-from raftd.api.leases import FILE_INTERVAL, SESSION_TTL_MS, Leases
-from raftd.api.locks import Locks
-from raftd.api.session_files import SessionFiles
-from raftd.api.sessions import Session
-from raftd.api.store import Store
-from raftd.api.watches import Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
+from raftd.api.leases.leases import FILE_INTERVAL, SESSION_TTL_MS, Leases
+from raftd.api.leases.locks import Locks
+from raftd.api.leases.session_files import SessionFiles
+from raftd.api.leases.sessions import Session
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.queries import Query, Queue

@@ -2,9 +2,9 @@
 
 import trio
 
-from raftd.api.access import DAEMON
-from raftd.api.publishing import LOOK_INTERVAL, publish_node
-from raftd.api.store import Store
+from raftd.api.auth.publishing import LOOK_INTERVAL, publish_node
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
 from tests.api.test_leases import CALM
 from tests.node.cluster import running
 

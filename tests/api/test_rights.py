@@ -5,8 +5,8 @@ from itertools import combinations, product
 
 import pytest
 
-from raftd.api.access import Caller
-from raftd.api.rights import Rights, covers
+from raftd.api.base.access import Caller
+from raftd.api.base.rights import Rights, covers
 from raftd.errors import CallFailed, Code
 from raftd.state_machine.kv.commands import (
     Assign,

@@ -1,4 +1,4 @@
-"""raftd.api.store: typed calls, and the exceptions that say why one was not done."""
+"""raftd.api.kv.store: typed calls, and the exceptions that say why one was not done."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import cast
 import pytest
 
 from raftd import errors
-from raftd.api.access import Caller
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
 from raftd.node.node import Node
 from raftd.state_machine.kv.commands import (
     Changed,

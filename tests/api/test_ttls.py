@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from raftd.api import ttls
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
+from raftd.api.leases import ttls
 from raftd.errors import Invalid
 from raftd.ha.base.margins import Margins
 from tests.api.test_leases import CALM, USER, leases_of

@@ -5,8 +5,8 @@ import pytest
 import trio
 
 from raftctl.diagnosis import check
-from raftd.api.access import DAEMON
 from raftd.api.api import Api
+from raftd.api.base.access import DAEMON
 from raftd.workloads import keys, services
 from raftd.workloads.services import Move
 from tests.api.test_findings import health

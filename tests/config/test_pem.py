@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftd import pem
-from raftd.api.clients import certificates_in
+from raftd.api.auth.clients import certificates_in
 from raftd.config import port_tls, revocation, x509
 from raftd.config.credentials import CredentialsError
 from raftd.config.etcd import CHECKS, Etcd

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from raftd.api.client_list import Client
-from raftd.api.clients import certificates_in
+from raftd.api.auth.client_list import Client
+from raftd.api.auth.clients import certificates_in
 from raftd.config import authority, port_tls
 from raftd.config.credentials import Credentials, CredentialsError, shake_hands
 from raftd.config.etcd import Etcd

@@ -6,7 +6,7 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftd.api.access import DAEMON
+from raftd.api.base.access import DAEMON
 from raftd.etcd.messages import pb
 from raftd.etcd.methods import METHODS
 from raftd.raft.changes import RemoveMember

@@ -1,7 +1,7 @@
 """The services Lock and Election when several compete."""
 
-from raftd.api.access import DAEMON
-from raftd.api.store import Store
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
 
 
 async def queue(port, method, lease, headers=(), **more):

@@ -8,9 +8,9 @@ from typing import NamedTuple
 import pytest
 import trio
 
-from raftd.api import login_queue, password_hash, recent_logins
-from raftd.api.login_queue import LoginQueue
-from raftd.api.logins import TOKENS
+from raftd.api.auth import login_queue, password_hash, recent_logins
+from raftd.api.auth.login_queue import LoginQueue
+from raftd.api.auth.logins import TOKENS
 from raftd.errors import Busy
 from raftd.etcd import attempts, status
 from raftd.etcd.attempts import LoginLimiter, LoginSource

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from raftd.api import password_hash
 from raftd.api.api import Api
-from raftd.api.client_list import Client
-from raftd.api.logins import LIFETIME, TOKENS
+from raftd.api.auth import password_hash
+from raftd.api.auth.client_list import Client
+from raftd.api.auth.logins import LIFETIME, TOKENS
 from raftd.config.etcd import Etcd
 from raftd.errors import Invalid, Refused
 from raftd.etcd import attempts, callers, status

@@ -8,8 +8,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from raftd.api import password_hash
-from raftd.api.client_list import Client
+from raftd.api.auth import password_hash
+from raftd.api.auth.client_list import Client
 from raftd.http.connection import Client as Connected
 from raftd.state_machine import features
 from raftd.state_machine.kv.guards import OUTDATED

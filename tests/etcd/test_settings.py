@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.api.endpoints import Endpoint
+from raftd.api.kv.endpoints import Endpoint
 from raftd.config.config import ConfigError, load
 from raftd.config.settings import InvalidSetting
 from raftd.config.urls import parse_url

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 import h2.settings
 import pytest
 
-from raftd.api.access import Caller
-from raftd.api.rights import Rights
+from raftd.api.base.access import Caller
+from raftd.api.base.rights import Rights
 from raftd.etcd import callers, short
 from raftd.etcd.messages import pb
 from raftd.etcd.operations import assign_of

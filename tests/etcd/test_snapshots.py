@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftd.api.access import DAEMON, Caller
-from raftd.api.rights import Rights
+from raftd.api.base.access import DAEMON, Caller
+from raftd.api.base.rights import Rights
 from raftd.errors import NotPermitted
 from raftd.etcd import snapshot_file, snapshots
 from raftd.offline.etcd.snapshot import Snapshot

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from raftd.api.access import DAEMON
+from raftd.api.base.access import DAEMON
 from raftd.etcd.grpc import GrpcCall
 from raftd.state_machine.kv import listings, selecting
 from raftd.state_machine.kv.commands import Trim

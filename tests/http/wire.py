@@ -10,7 +10,7 @@ import h2.events
 import trio
 import trio.testing
 
-from raftd.api.limits import Limits
+from raftd.api.base.limits import Limits
 from raftd.http.connection import Client
 from raftd.http.exchange import TEXT
 from raftd.http.http2 import Http2

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from raftd.api.access import DAEMON
+from raftd.api.base.access import DAEMON
 from raftd.api.metrics.families import HELP
 from raftd.config.metrics import CHECKS, Metrics
 from raftd.config.settings import InvalidSetting

@@ -13,8 +13,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.api.access import Caller
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
 from raftd.errors import Busy, OutcomeUnknown
 from raftd.node.requests import reads
 from raftd.state_machine.kv.commands import Changed, Get, Put, Trim, Txn

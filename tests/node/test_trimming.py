@@ -9,8 +9,8 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api.access import Caller
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
 from raftd.node.admin import trimming
 from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
 from raftd.state_machine.kv.outcome import Done

@@ -13,8 +13,8 @@ import trio
 from trio.testing import MockClock
 
 from raftd import errors
-from raftd.api.access import Caller
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import BaseCommand, Changed, decode_result, encode
 from raftd.state_machine.kv.tables import KeyValueTables

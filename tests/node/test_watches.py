@@ -12,10 +12,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.api.access import Caller
-from raftd.api.revisions import Encoded
-from raftd.api.store import Store
-from raftd.api.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.revisions import Encoded
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watches
 from raftd.errors import Busy, Trimmed
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration

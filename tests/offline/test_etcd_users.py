@@ -4,7 +4,7 @@ import io
 import itertools
 import random
 
-from raftd.api.rights import covers, end_of
+from raftd.api.base.rights import covers, end_of
 from raftd.config.etcd import Etcd
 from raftd.config.urls import urls
 from raftd.etcd.messages import pb

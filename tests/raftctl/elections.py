@@ -228,7 +228,7 @@ class World:
         self.do(partial(self.nodes.put, key, value, lease))
 
     def lease(self, verb: str, *arguments):
-        """Call a method of raftd.api.leases.Leases. Raises CallFailed."""
+        """Call a method of raftd.api.leases.leases.Leases. Raises CallFailed."""
         return self.do(partial(self.nodes.lease, verb, *arguments))
 
     def drain(self, *nodes: str) -> None:

@@ -11,8 +11,8 @@ from functools import cache, partial
 import trio
 from msgspec.structs import replace
 
-from raftd.api.access import Caller
 from raftd.api.api import Api
+from raftd.api.base.access import Caller
 from raftd.api.metrics.requests import no_results
 from raftd.client.blocking import BlockingNetwork
 from raftd.client.connection import Connection

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.store import Store
-from raftd.api.watches import Change, Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Change, Watches
 from raftd.errors import Trimmed
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Range, Trim, Txn
 from raftd.state_machine.kv.queries import Item

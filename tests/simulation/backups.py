@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raftd.api.access import DAEMON
-from raftd.api.cluster import Cluster
+from raftd.api.admin.cluster import Cluster
+from raftd.api.base.access import DAEMON
 from raftd.node.node import Node
 from tests.simulation.violation import Violation
 

@@ -22,7 +22,7 @@ from random import Random
 import msgspec
 import trio
 
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
 from raftd.findings import CRITICAL
 from raftd.state_machine.kv.commands import Get, Put, encode
 from raftd.wire.client_messages import ReportRequest

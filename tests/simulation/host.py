@@ -7,7 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING
 
-from raftd.api import leases
+from raftd.api.leases import leases
 from raftd.raft.configuration import Configuration
 from tests.simulation.machine import Machine
 from tests.simulation.shadow import Durable

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from raftd.api import ttls
-from raftd.api.access import Caller
-from raftd.api.leases import Leases
-from raftd.api.renewer import SessionRenewer
-from raftd.api.sessions import LeaseValidity, Session
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.leases import ttls
+from raftd.api.leases.leases import Leases
+from raftd.api.leases.renewer import SessionRenewer
+from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.errors import CallFailed, LeaseLost
 from raftd.state_machine.kv.commands import (
     Changed,

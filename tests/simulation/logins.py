@@ -4,7 +4,7 @@ one clock revokes no login   every node accepts a token that was used within hal
                              whichever nodes have issued, renewed and swept it
 one clock extends no login   no node accepts or stores a token that was idle for its lifetime
 
-The simulation has no etcd port, so `Tokens` calls raftd.api.logins as raftd.etcd.callers does.
+The simulation has no etcd port, so `Tokens` calls raftd.api.auth.logins as raftd.etcd.callers does.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from random import Random
 
 import trio
 
-from raftd.api.access import DAEMON
-from raftd.api.client_list import Client
-from raftd.api.logins import LIFETIME, TOKENS, Logins
-from raftd.api.store import Store
+from raftd.api.auth.client_list import Client
+from raftd.api.auth.logins import LIFETIME, TOKENS, Logins
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
 from tests.simulation.locks import EXPECTED_ERRORS
 from tests.simulation.violation import Violation
 

@@ -1,6 +1,6 @@
 """Mutations with which a backup silently lacks acknowledged writes, or is not saved at all."""
 
-from raftd.api import cluster
+from raftd.api.admin import cluster
 from raftd.errors import CallFailed
 from tests.simulation import stories_backups as stories
 from tests.simulation.mutations import mutation

@@ -5,8 +5,8 @@ import math
 import trio
 from msgspec.structs import replace
 
-from raftd.api import renewal
-from raftd.api.renewal import Renewal
+from raftd.api.leases import renewal
+from raftd.api.leases.renewal import Renewal
 from raftd.errors import Refused
 from raftd.node.core import Core
 from raftd.node.requests.leases import Leases

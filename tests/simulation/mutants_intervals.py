@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from raftd.api import renewer
-from raftd.api.audience import Audience
-from raftd.api.intervals import Intervals
-from raftd.api.own_writes import OwnWrites
-from raftd.api.watches import Watch
+from raftd.api.kv.audience import Audience
+from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.own_writes import OwnWrites
+from raftd.api.kv.watches import Watch
+from raftd.api.leases import renewer
 from raftd.state_machine.kv import compaction, guards, intervals, selecting, transacting
 from raftd.state_machine.kv.commands import MAX_CHANGES, MAX_WIDE_CHANGES, LeaseRevoke, Remove
 from tests.simulation import stories_store as stories

@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.api import leases as api
-from raftd.api import renewer
-from raftd.api.access import Caller
-from raftd.api.locks import Locks
-from raftd.api.sessions import LeaseValidity, Place, Session
+from raftd.api.base.access import Caller
+from raftd.api.leases import leases as api
+from raftd.api.leases import renewer
+from raftd.api.leases.locks import Locks
+from raftd.api.leases.sessions import LeaseValidity, Place, Session
 from raftd.errors import CallFailed, LeaseLost, NoQuorum
 from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes

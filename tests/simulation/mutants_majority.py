@@ -6,7 +6,8 @@ import math
 
 import msgspec
 
-from raftd.api import logins, waiters
+from raftd.api.auth import logins
+from raftd.api.leases import waiters
 from raftd.node.admin import clocks
 from raftd.node.admin.leadership import Leadership
 from raftd.node.clock import Clock

@@ -10,8 +10,8 @@ has a second protection:
 
 from msgspec.structs import replace
 
-from raftd.api import leases as api
-from raftd.api.renewer import SessionRenewer
+from raftd.api.leases import leases as api
+from raftd.api.leases.renewer import SessionRenewer
 from raftd.node.admin.members import Members
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers

@@ -8,9 +8,9 @@ from typing import Any
 
 import trio
 
-from raftd.api import watches
-from raftd.api.audience import Audience
-from raftd.api.watches import Watch, Watches
+from raftd.api.kv import watches
+from raftd.api.kv.audience import Audience
+from raftd.api.kv.watches import Watch, Watches
 from raftd.state_machine.kv import history, outcome, transactions
 from raftd.state_machine.kv.commands import Operation, Txn
 from raftd.state_machine.kv.queries import Followed, Following, Trimmed

@@ -12,8 +12,9 @@ from types import ModuleType
 
 import msgspec
 
-from raftd.api import leases as api_leases
-from raftd.api import renewer, watches
+from raftd.api.kv import watches
+from raftd.api.leases import leases as api_leases
+from raftd.api.leases import renewer
 from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
 from raftd.node.core import NodeSettings

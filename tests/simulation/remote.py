@@ -7,9 +7,9 @@ no stale read, a watcher misses nothing: as in accounts.py, also when it asks fo
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.intervals import Intervals
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.store import Store
 from raftd.errors import Code, Refused, Trimmed
 from raftd.state_machine.kv.commands import (
     Compact,

@@ -15,11 +15,11 @@ from functools import partial
 import msgspec
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.locks import Locks
-from raftd.api.sessions import Session
-from raftd.api.store import Store
-from raftd.api.watches import Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
+from raftd.api.leases.locks import Locks
+from raftd.api.leases.sessions import Session
 from raftd.errors import LeaseLost, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.raft.state import Settings

@@ -7,8 +7,8 @@ from random import Random
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
 from raftd.errors import CallFailed, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.state_machine import features

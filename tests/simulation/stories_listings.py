@@ -1,8 +1,8 @@
 """Stories about large results, which are listed first and read in pages later. See stories.py."""
 
-from raftd.api.intervals import Intervals
-from raftd.api.store import Store
-from raftd.api.watches import Watches
+from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
 from raftd.errors import Trimmed
 from raftd.state_machine.kv import selecting
 from raftd.state_machine.kv.commands import Put, Select, Trim

@@ -7,7 +7,7 @@ it. locks.py then checks that the lease does not end before the time that its ho
 import msgspec
 import trio
 
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
 from raftd.errors import LeaseLost, NoQuorum
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS
 from raftd.raft.changes import DemoteMember, PromoteMember

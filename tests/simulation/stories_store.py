@@ -4,10 +4,10 @@ from contextlib import suppress
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.intervals import Intervals
-from raftd.api.store import Store
-from raftd.api.watches import PROGRESS_INTERVAL, Watches
+from raftd.api.base.access import Caller
+from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import PROGRESS_INTERVAL, Watches
 from raftd.errors import Busy, NotPermitted, Refused
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import (

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.keys import MemberKeys
+from raftd.api.admin.keys import MemberKeys
+from raftd.api.base.access import Caller
 from raftd.errors import NotPermitted, Refused
 from raftd.raft import configuration
 from raftd.raft.changes import AddMember

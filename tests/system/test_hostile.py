@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftd.api.limits import Limits
+from raftd.api.base.limits import Limits
 from tests.bench.processes import memory
 from tests.certificates import needs_openssl
 from tests.history import Recorder

@@ -1,7 +1,7 @@
 """The records and settings of a replicated disk, as 0.4.0 stored them (see disks.py)."""
 
-from raftd.api.access import DAEMON
-from raftd.api.store import Store
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
 from raftd.ha.disk import copy
 from raftd.workloads import disks, keys
 from tests.upgrade.releases import FIFTH

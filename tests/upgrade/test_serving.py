@@ -10,10 +10,10 @@ import subprocess
 import pytest
 import trio
 
-from raftd.api import password_hash
-from raftd.api.access import DAEMON
-from raftd.api.logins import Logins
-from raftd.api.store import Store
+from raftd.api.auth import password_hash
+from raftd.api.auth.logins import Logins
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
 from raftd.ha.base.margins import Margins
 from raftd.ha.fence.device import TIMEOUT_S, Device
 from raftd.ha.fence.files import WatchdogFiles

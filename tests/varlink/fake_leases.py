@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, cast
 
-from raftd.api.access import Caller
-from raftd.api.leases import SESSION_TTL_MS
-from raftd.api.session_files import SessionFiles
-from raftd.api.sessions import LeaseValidity, Session
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.leases.leases import SESSION_TTL_MS
+from raftd.api.leases.session_files import SessionFiles
+from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.errors import LeaseLost
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries

@@ -14,7 +14,7 @@ import trio
 
 from raftd import errors
 from raftd.api.api import Api
-from raftd.api.leases import Leases
+from raftd.api.leases.leases import Leases
 from raftd.node.admin.reports import (
     ChangeReport,
     ClusterStatus,

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
 from raftd.varlink import idl, message, protocol
 from raftd.varlink.handlers.call import Call, Later
 from raftd.varlink.protocol import CallError

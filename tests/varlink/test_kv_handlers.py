@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
 from raftd.state_machine.kv import commands
 from raftd.varlink.handlers import txn
 from raftd.varlink.handlers.call import Call

@@ -14,7 +14,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.api.limits import Limits
+from raftd.api.base.limits import Limits
 from tests.node.cluster import Host, running
 from tests.varlink.clients import GET, RawClient, call_bytes, connect, serving
 

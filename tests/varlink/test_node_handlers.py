@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from raftd import __version__
-from raftd.api.access import Caller
+from raftd.api.base.access import Caller
 from raftd.varlink import message
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import CallError

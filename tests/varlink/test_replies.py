@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from raftd.api.limits import Limits, Memory
+from raftd.api.base.limits import Limits, Memory
 from raftd.varlink.replies import Replies, ReplySlot
 
 LIMIT = 100_000

@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from raftd.api.access import Caller
-from raftd.api.limits import Limits, Memory
-from raftd.api.poller import Poller
+from raftd.api.base.access import Caller
+from raftd.api.base.limits import Limits, Memory
+from raftd.api.base.poller import Poller
 from raftd.errors import Busy
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler

@@ -14,7 +14,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from raftd.api.limits import Memory
+from raftd.api.base.limits import Memory
 from raftd.client.blocking import BlockingConnection
 from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.turns import Owner

@@ -11,7 +11,7 @@ import trio
 import trio.lowlevel
 from trio.testing import wait_all_tasks_blocked
 
-from raftd.api.poller import Poller
+from raftd.api.base.poller import Poller
 from raftd.node.admin.reports import LogEntry
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.scheduler.turns import Owner, Turns

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.api.limits import Limits
+from raftd.api.base.limits import Limits
 from raftd.varlink.protocol import KV
 from tests.node.cluster import running
 from tests.varlink.clients import A, RawClient, call_bytes, connect, put, serving

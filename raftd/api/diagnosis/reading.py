@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import trio
 
-from raftd.api.access import Caller
-from raftd.api.locks import Locks
-from raftd.api.store import Store
+from raftd.api.base.access import Caller
+from raftd.api.kv.store import Store
+from raftd.api.leases.locks import Locks
 from raftd.state_machine.kv.queries import Event, Item
 from raftd.workloads import agents, jobs, keys, reboots, services
 from raftd.workloads.condition import Service

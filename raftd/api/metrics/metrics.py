@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from raftd.api.access import Action, Caller, check
+from raftd.api.base.access import Action, Caller, check
+from raftd.api.diagnosis.health import ClusterHealth
 from raftd.api.diagnosis.reading import Workloads
 from raftd.api.diagnosis.services import condition_of
-from raftd.api.health import ClusterHealth
+from raftd.api.kv.store import decode_answer
+from raftd.api.kv.watches import Watches
 from raftd.api.metrics.families import Samples
 from raftd.api.metrics.requests import PROTOCOLS, no_results
 from raftd.api.metrics.usage import Usage
-from raftd.api.store import decode_answer
-from raftd.api.watches import Watches
 from raftd.errors import CallFailed
 from raftd.findings import CRITICAL, WARNING
 from raftd.node.admin.reports import ClusterStatus

@@ -17,7 +17,7 @@ from typing import BinaryIO, NoReturn
 
 import click
 
-from raftd.api.remote_leases import MAX_TTL_MS
+from raftd.api.leases.remote_leases import MAX_TTL_MS
 from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message
 from raftd.offline import founding

@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator
 import click
 from google.protobuf.message import DecodeError
 
-from raftd.api import password_hash
-from raftd.api.access import PREFIX
-from raftd.api.client_list import Client, is_name
-from raftd.api.rights import covers, end_of
+from raftd.api.auth import password_hash
+from raftd.api.auth.client_list import Client, is_name
+from raftd.api.base.access import PREFIX
+from raftd.api.base.rights import covers, end_of
 from raftd.config import say
 from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message, pb

@@ -14,8 +14,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from raftd.api.access import Caller
-from raftd.api.answer import Answer
+from raftd.api.base.access import Caller
+from raftd.api.base.answer import Answer
 from raftd.varlink.protocol import INVALID_PARAMETER, CallError
 
 Reply = Mapping[str, object]

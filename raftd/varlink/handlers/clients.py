@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 
 from raftd.api.api import Api
-from raftd.api.client_list import Client
-from raftd.api.clients import certificates_in
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
+from raftd.api.auth.client_list import Client
+from raftd.api.auth.clients import certificates_in
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
 from raftd.varlink.handlers.call import Call, Reply, from_base64
 from raftd.varlink.handlers.keys import MembersWithKeys
 

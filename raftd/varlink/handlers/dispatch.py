@@ -17,7 +17,7 @@ import msgspec
 
 from raftd import errors
 from raftd.api.api import Api
-from raftd.api.limits import OutOfRange
+from raftd.api.base.limits import OutOfRange
 from raftd.api.metrics.requests import DENIED, REJECTED, UNAVAILABLE, Results, no_results
 from raftd.errors import Code
 from raftd.varlink import idl, protocol

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftd.api.api import Api
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
 from raftd.raft.changes import AddMember, ReplaceMember
 from raftd.varlink.handlers.call import Call, Reply

@@ -1,4 +1,4 @@
-"""io.raftd.KV: translates the parameters and replies of raftd.api.store, which does the work."""
+"""io.raftd.KV: translates the parameters and replies of raftd.api.kv.store, which does the work."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from functools import partial
 
 import msgspec
 
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
-from raftd.api.revisions import Change
-from raftd.api.store import Store
-from raftd.api.watches import Watches
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
+from raftd.api.kv.revisions import Change
+from raftd.api.kv.store import Store
+from raftd.api.kv.watches import Watches
 from raftd.state_machine.kv.commands import MAX_RANGE, Changed, DeletePrefix, Txn
 from raftd.state_machine.kv.outcome import Outcome
 from raftd.state_machine.kv.queries import Event, Events, Item, Items

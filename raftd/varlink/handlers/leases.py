@@ -1,4 +1,4 @@
-"""io.raftd.Leases: translates the parameters and replies of raftd.api.leases."""
+"""io.raftd.Leases: translates the parameters and replies of raftd.api.leases.leases."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
 
-from raftd.api import leases as api
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
-from raftd.api.locks import Locks
-from raftd.api.sessions import LeaseValidity, Session
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
+from raftd.api.leases import leases as api
+from raftd.api.leases.locks import Locks
+from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.state_machine.kv.queries import Claim, Lease
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftd.api.api import Api
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
 from raftd.raft.changes import (
     AddMember,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftd import __version__
-from raftd.api.limits import DEFAULT_TIMEOUT_MS, STATUS_TIMEOUT_MS, timeout_seconds
+from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, STATUS_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
 from raftd.varlink.handlers.call import Call, Reply, invalid
 from raftd.varlink.handlers.clients import MembersAndClients

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftd.api.cluster import Cluster
-from raftd.api.limits import timeout_seconds
+from raftd.api.admin.cluster import Cluster
+from raftd.api.base.limits import timeout_seconds
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
 

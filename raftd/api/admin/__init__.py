@@ -1,0 +1,1 @@
+"""Cluster administration: leadership, membership, the log and backups."""

@@ -1,0 +1,1 @@
+"""The accounts, passwords and login tokens of remote clients."""

@@ -1,0 +1,62 @@
+"""`publish_node`: the task that writes what raftctl on other hosts must know about this node.
+
+    raftd/drained/NODE   exists while the node is drained, so that units leave its host
+    raftd/boots/NODE     the host's boot id, if there are jobs or agents, which may be of an
+                         earlier boot
+    raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
+
+A drain needs no quorum. Its key is written once a quorum is available.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.endpoints import MEMBERS
+from raftd.api.kv.store import Store
+from raftd.errors import CallFailed
+from raftd.node.node import Node
+from raftd.workloads import keys
+
+DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
+TIMEOUT = 5.0
+RETRY_INTERVAL = 1.0
+LOOK_INTERVAL = 10.0
+"""Seconds between checks that restore a key if somebody else has changed it."""
+
+
+async def publish_node(
+    node: Node, store: Store, boot: bytes | None, urls: bytes | None = None
+) -> None:
+    """Keep this node's keys up to date until cancelled. `boot` is None if the ID is unknown."""
+    name = node.name.encode()
+    is_routine = False
+    while True:
+        drained = node.core.disk.standing.drained
+        try:
+            await set_key(store, DRAINED + name, b"" if drained else None, stale=is_routine)
+            await set_key(store, MEMBERS + name, urls, stale=True)
+            if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
+                await set_key(store, BOOTS + name, boot, stale=False)
+        except CallFailed:
+            await trio.sleep(RETRY_INTERVAL)
+            continue
+        boot = None
+        with trio.move_on_after(LOOK_INTERVAL) as pause:
+            if drained == node.core.disk.standing.drained:
+                await node.leadership.drain_changed.park()
+        is_routine = pause.cancelled_caught
+
+
+async def _has_keys(store: Store, prefix: str) -> bool:
+    return bool((await store.range(prefix.encode(), limit=1, caller=DAEMON, timeout=TIMEOUT)).items)
+
+
+async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
+    """Set the key unless it already has this value. None deletes the key."""
+    item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
+    if value is None and item is not None:
+        await store.delete(key, caller=DAEMON, timeout=TIMEOUT)
+    elif value is not None and (item is None or item.value != value):
+        await store.put(key, value, caller=DAEMON, timeout=TIMEOUT)

@@ -1,0 +1,1 @@
+"""Access rules and limits, which apply to every call."""

@@ -1,0 +1,88 @@
+"""`ClusterHealth` reports the cluster status with all findings, and whether this node is ready.
+
+Everything is computed on demand; there is no background task. Timeouts are in seconds.
+"""
+
+from __future__ import annotations
+
+import msgspec
+import trio
+
+from raftd.api.base.access import DAEMON, Action, Caller, check
+from raftd.api.diagnosis import rules
+from raftd.api.diagnosis.reading import WorkloadReader, Workloads
+from raftd.api.kv.store import Store
+from raftd.api.leases.locks import Locks
+from raftd.errors import CallFailed, NoQuorum
+from raftd.findings import Finding, finding, ordered
+from raftd.node.admin.reports import ClusterStatus
+from raftd.node.node import Node
+from raftd.workloads.keys import REBOOT
+
+MONITOR = Caller(DAEMON.uid)
+"""Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
+
+
+class ClusterHealth:
+    def __init__(self, node: Node, store: Store, locks: Locks) -> None:
+        self._node = node
+        self._store = store
+        self._locks = locks
+
+    async def status(self, *, caller: Caller, timeout: float = 1.0) -> ClusterStatus:
+        """Return the cluster status, including the findings about services, disks and jobs.
+
+        This works without a quorum. Remote clients are denied, because it lists units and jobs.
+
+        If the services could not be examined, the findings include a critical one or `not-ready`.
+        raftctl relies on that to report UNKNOWN.
+        """
+        check(caller, Action.INSPECT)
+        read: list[Workloads | Finding] = []
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._read, caller, timeout, read)
+            status = await self._node.status(timeout=timeout)
+        (workloads,) = read
+        if not status.writable or any(each.code == "not-ready" for each in status.findings):
+            return status  # what this node has stored may be long out of date
+        if isinstance(workloads, Finding):
+            more = [workloads]
+        elif not any(workloads):
+            return status
+        else:
+            more = list(rules.findings(workloads, status, self.now_ms()))
+        return msgspec.structs.replace(status, findings=ordered([*status.findings, *more]))
+
+    def now_ms(self) -> int:
+        return int(self._node.core.wall_clock() * 1000)
+
+    async def workloads(
+        self, *, caller: Caller = MONITOR, timeout: float = 1.0, failovers: bool = True
+    ) -> Workloads:
+        """Return the workloads according to this node's applied state. Raises CallFailed."""
+        with trio.move_on_after(timeout):
+            reading = WorkloadReader(self._store, self._locks, caller, timeout)
+            return await reading.workloads(failovers=failovers)
+        raise NoQuorum("timed out reading the node's state")
+
+    async def why_not_ready(
+        self, *, caller: Caller = MONITOR, timeout: float = 1.0
+    ) -> Finding | None:
+        """Return a `not-ready` finding, or None if this node can serve a linearizable read."""
+        check(caller, Action.STATUS)
+        try:
+            await self._store.get(REBOOT.encode(), caller=MONITOR, timeout=timeout)
+        except CallFailed as error:
+            return self._not_ready(error, "raftctl doctor")
+        return None
+
+    async def _read(self, caller: Caller, timeout: float, into: list[Workloads | Finding]) -> None:
+        try:
+            into.append(await self.workloads(caller=caller, timeout=timeout, failovers=False))
+        except CallFailed as error:
+            into.append(self._not_ready(error, f"journalctl -e -u raftd@{self._node.name}"))
+
+    def _not_ready(self, error: CallFailed, command: str) -> Finding:
+        name = self._node.name
+        # The readiness check prints the cause directly after the node's name.
+        return finding("not-ready", name, f"cannot serve clients: {error}", command, name)

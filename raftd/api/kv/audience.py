@@ -1,0 +1,110 @@
+"""An index of watchers by key. `Audience.pass_on` delivers new changes to the matching watchers.
+
+Watchers are indexed by key or prefix. The watcher of an interval is indexed by the common prefix of
+the interval, together with its `Scope`. Watchers with the same scope share the work.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import accumulate
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any
+
+from raftd.api.kv.revisions import Change, Encode, changes_of
+from raftd.state_machine.kv import intervals
+from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
+from raftd.state_machine.kv.queries import Followed, Scope
+
+if TYPE_CHECKING:
+    from raftd.api.kv.watches import Watch
+
+MAX_PASSED_BYTES = 512 << 10
+"""The most bytes of changes to encode in one turn of the event loop. Any remaining watchers are
+only woken, and read the changes themselves."""
+
+Watched = tuple[bytes, bool]
+"""A key, and whether it is a prefix."""
+
+
+class Audience:
+    def __init__(self) -> None:
+        self._watches: dict[Watched, dict[Scope | None, dict[Watch, None]]] = {}
+
+    def __len__(self) -> int:
+        return len(self._watches)
+
+    def __iter__(self) -> Iterator[Watch]:
+        for scopes in self._watches.values():
+            for watches in scopes.values():
+                yield from watches
+
+    def add(self, watch: Watch) -> None:
+        self._watches.setdefault(watch.watched, {}).setdefault(watch.scope, {})[watch] = None
+
+    def remove(self, watch: Watch) -> None:
+        scopes = self._watches[watch.watched]
+        del scopes[watch.scope][watch]
+        if not scopes[watch.scope]:
+            del scopes[watch.scope]
+        if not scopes:
+            del self._watches[watch.watched]
+
+    def scopes(self, keys: Iterable[bytes]) -> list[Scope | None]:
+        """Return the scopes of the watchers that see any of these keys."""
+        return [scope for scope, _, _ in self._groups(sorted(keys))]
+
+    def pass_on(self, found: Followed) -> bool:
+        """Deliver the changes to their watchers. Return whether there were any watchers."""
+        events = found.events
+        order = sorted(range(len(events)), key=lambda place: events[place].key)
+        sizes = [0, *accumulate(size_of(events[place]) for place in order)]
+        left = MAX_PASSED_BYTES
+        groups = [*self._groups([events[place].key for place in order])]
+        for scope, watches, runs in groups:
+            size = sum(sizes[end] - sizes[start] for start, end in runs)
+            is_incomplete = scope is not None and scope.previous and not found.has_previous
+            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES):
+                for watch in watches:
+                    watch.pass_on(events[0].revision, found.last, None)
+                continue
+            left -= size
+            places = sorted(place for start, end in runs for place in order[start:end])
+            _send(changes_of(events[place] for place in places), watches)
+        return bool(groups)
+
+    def _groups(
+        self, keys: list[bytes]
+    ) -> Iterator[tuple[Scope | None, Iterable[Watch], list[tuple[int, int]]]]:
+        """Yield each group of watchers that see the same slices of these sorted keys."""
+        for watched, run in self._who_watch(keys).items():
+            for scope, watches in self._watches[watched].items():
+                if runs := [run] if scope is None else intervals.runs(keys, scope.key, scope.end):
+                    yield scope, watches, runs
+
+    def _who_watch(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
+        """Map each watched key or prefix to the slice of these sorted keys that it matches."""
+        lengths = {len(key) for key, prefix in self._watches if prefix}
+        candidates: Iterable[Watched] = self._watches
+        if len(keys) * (len(lengths) + 1) < len(self._watches):
+            prefixes = {(key[:length], True) for key in keys for length in lengths}
+            candidates = sorted((prefixes | {(key, False) for key in keys}) & self._watches.keys())
+        found = {}
+        for key, prefix in candidates:
+            start = bisect_left(keys, key)
+            end = bisect_right(
+                keys, key, start, key=itemgetter(slice(len(key) if prefix else None))
+            )
+            if start < end:
+                found[key, prefix] = start, end
+        return found
+
+
+def _send(changes: list[Change], watches: Iterable[Watch]) -> None:
+    first, last = changes[0].revision, changes[-1].revision
+    encoded: dict[Encode, list[Any]] = {}
+    for watch in watches:
+        if watch.encode not in encoded:
+            encoded[watch.encode] = [*map(watch.encode, changes)]
+        watch.pass_on(first, last, encoded[watch.encode])

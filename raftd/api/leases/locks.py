@@ -1,0 +1,135 @@
+"""`Locks`: distributed locks that sessions queue for.
+
+    with locks.queue(b"backup", session, b"4711 backup.sh", caller=caller):
+        await session.next()
+        session.place  # how many are ahead of it. At 0, it holds the lock
+
+A session queues by putting a key with its lease. raftd.state_machine.kv.locks has the rules. From
+then on this node reads only its own state: a key that is the oldest there remains the oldest until
+its lease expires or is revoked. The holder therefore only needs to know how long it can rely on the
+lease.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import trio
+
+from raftd.api.base.access import (
+    Action,
+    Caller,
+    check,
+)
+from raftd.api.base.limits import within
+from raftd.api.kv.store import Store, decode_answer
+from raftd.api.kv.watches import Watches
+from raftd.api.leases.lock_queue import LockQueue
+from raftd.api.leases.sessions import Session
+from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
+from raftd.node.node import Node
+from raftd.state_machine.kv import queries
+from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
+from raftd.state_machine.kv.locks import MAX_HOLDERS, key_of, value_of
+from raftd.state_machine.kv.queries import Claim, Claims
+from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
+
+MAX_NAME_BYTES = MAX_KEY_BYTES - 17
+"""Leaves room in the key for a slash and the lease ID."""
+TIMEOUT = 5.0
+RETRY_INTERVAL = 0.2
+
+
+class Locks:
+    def __init__(self, node: Node, store: Store, watches: Watches) -> None:
+        self._node = node
+        self._store = store
+        self._watches = watches
+        self._queues: dict[bytes, LockQueue] = {}
+
+    def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
+        """Raise CallFailed if `queue` would. Call this before opening a session for the lock."""
+        within("lock", len(lock), 1, MAX_NAME_BYTES)
+        within("holders", holders, 1, MAX_HOLDERS)
+        check(caller, Action.WRITE, lock + b"/", prefix=True)
+
+    def check_node(self, *, caller: Caller) -> None:
+        """Raise Busy if this node cannot apply entries. A new waiter would never learn its position
+        and would block the others."""
+        check(caller, Action.LEASE)
+        if self._node.lag.is_stuck:
+            raise Busy(self._node.lag.reason)
+
+    @contextmanager
+    def queue(
+        self, lock: bytes, session: Session, process: bytes, *, caller: Caller, holders: int = 1
+    ) -> Iterator[None]:
+        """Queue for the lock, and keep `session.place` up to date until the context exits.
+
+        A resumed session keeps its position. `process` describes the client for people. `holders`
+        is how many sessions may hold the lock at a time."""
+        self.check(lock, holders, caller=caller)
+        session.wants_lock = True
+        scope = trio.CancelScope()
+
+        async def follow() -> None:
+            with scope:
+                try:
+                    token = await self._join(lock, session, value_of(process, holders), caller)
+                except CallFailed as error:
+                    session.lose(f"cannot queue for the lock: {error}")
+                else:
+                    await self._follow(lock, session, token, holders)
+
+        self._node.core.scheduler.in_task(follow)
+        try:
+            yield
+        finally:
+            scope.cancel()
+
+    async def list(
+        self,
+        lock: bytes | None,
+        *,
+        below: bool = False,
+        stale: bool,
+        caller: Caller,
+        timeout: float,
+    ) -> tuple[Claim, ...]:
+        """Return the holders and waiters of `lock`, or of all locks, oldest first. `below` selects
+        the locks whose names begin with `lock` and a slash."""
+        found: Claims = await self._store.read(
+            queries.Locks(lock, below), decode_answer, stale=stale, caller=caller, timeout=timeout
+        )
+        return found.claims
+
+    async def _join(self, lock: bytes, session: Session, value: bytes, caller: Caller) -> int:
+        """Put the session's key, unless it exists. Returns the revision that created it."""
+        key = key_of(lock, session.id)
+        is_absent = Compare(key, "created", "=", 0)
+        txn = Txn((is_absent,), (Put(key, value, session.id),), (Get(key),))
+        while True:
+            while self._node.core.health.wrong_state:  # noqa: ASYNC110 - a holder loses nothing
+                await trio.sleep(RETRY_INTERVAL)
+            try:
+                outcome = await self._store.txn(txn, caller=caller, timeout=TIMEOUT)
+            except (NoQuorum, OutcomeUnknown, Busy):
+                await trio.sleep(RETRY_INTERVAL)  # the transaction is idempotent
+            else:
+                is_new = outcome.succeeded
+                return outcome.revision if is_new else outcome.results[0].items[0].created
+
+    async def _follow(self, lock: bytes, session: Session, token: int, holders: int) -> None:
+        """Tell the session its place, until this is cancelled."""
+        queue = self._queues.get(lock)
+        if queue is None:
+            queue = self._queues[lock] = LockQueue(lock, self._watches)
+            self._node.core.scheduler.in_task(queue.run)
+        queue.add(session, token, holders)
+        try:
+            await trio.sleep_forever()
+        finally:
+            del queue.sessions[session]
+            if not queue.sessions:
+                self._queues.pop(lock).stop()

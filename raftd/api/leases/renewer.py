@@ -1,0 +1,156 @@
+"""`SessionRenewer` renews the sessions of this node and notifies them of the results.
+
+One task keeps all sessions alive. In each tick of the shortest one, it sends at most one renewal to
+the voters, and one keep-alive to the leader for sessions from before feature level 4. While there
+is no session, the task does not exist.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from raftd.api.leases import waiters
+from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.errors import CallFailed
+from raftd.node.node import Node
+from raftd.node.requests.lease_times import GRACE, tick
+from raftd.state_machine.kv.queries import Lease
+from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
+
+ANSWER_TIMEOUT = 5.0
+"""Seconds that the leader or the voters have to respond. A late response is still useful."""
+LAST_TIMEOUT = 1.0
+"""Seconds that the last keep-alive before a stop may take."""
+TOLD_INTERVAL = 0.02
+"""Seconds that a stopping node allows for sending the result to its clients."""
+TOLD_AT_ONCE = 128
+"""How many sessions are notified of a response in one turn of the event loop."""
+GONE = "it has expired or was revoked"
+
+
+class SessionRenewer:
+    """A session is kept alive as long as it is in `sessions`, but see raftd.api.leases.waiters."""
+
+    def __init__(self, node: Node, boot_clock: Callable[[], float]) -> None:
+        self._node = node
+        self.boot_clock = boot_clock
+        self.sessions: dict[int, Session] = {}
+        self._is_running = False
+        self._pause = trio.CancelScope()
+        """Cancelled to make `run` check the sessions again immediately."""
+        self._graced_until = -math.inf
+        """Until this trio time, each renewal of direct leases requests the grace period."""
+        node.renewals.on_announced.append(self._prepare_for_pause)
+
+    def begin(self, held: LeaseValidity) -> Session:
+        self.lose(held.id, "it was resumed on another connection")
+        session = self.sessions[held.id] = Session(held)
+        self._pause.deadline = min(self._pause.deadline, trio.current_time() + tick(held.ttl_ms))
+        if not self._is_running:
+            self._is_running = True
+            self._node.core.scheduler.in_task(self.run)
+        return session
+
+    def adjust(self, session: Session, lease: Lease) -> None:
+        """Set the TTL and renewal path of a session inherited from an earlier daemon process."""
+        session.held = LeaseValidity(lease.id, lease.ttl_ms, 0, lease.direct)
+        self._pause.cancel()
+
+    async def keep_all(self) -> None:
+        """Keep all sessions alive now, and direct leases for long enough to restart this node."""
+        self._graced_until = math.inf
+        if self.sessions:
+            await self._keep_now([*self.sessions.values()])
+            await trio.sleep(TOLD_INTERVAL)
+
+    async def _prepare_for_pause(self) -> None:
+        """Renew all direct leases with the grace period, because another voter is about to stop.
+        Sessions that begin or are resumed while it stops need the grace period, too."""
+        self._graced_until = max(self._graced_until, trio.current_time() + LAST_TIMEOUT)
+        await self._keep_now([each for each in self.sessions.values() if each.is_direct])
+
+    async def _keep_now(self, sessions: Sequence[Session]) -> None:
+        with trio.move_on_after(LAST_TIMEOUT):
+            async with trio.open_nursery() as nursery:
+                for keep_alive in self._plan(sessions):
+                    nursery.start_soon(keep_alive)
+
+    async def run(self) -> None:
+        """Renew the sessions until none is left. The first session starts this task."""
+        while self.sessions:
+            interval = tick(min(each.held.ttl_ms for each in self.sessions.values()))
+            for keep_alive in self._plan(self._due(interval)):
+                self._node.core.scheduler.in_task(keep_alive)
+            with trio.move_on_at(trio.current_time() + interval) as self._pause:
+                await self._until_new_leader()
+        self._is_running = False
+
+    def _due(self, interval: float) -> list[Session]:
+        """Return the sessions to renew now. Direct leases that would be due at the next check join
+        a renewal that is sent anyway, so ten addresses cost no more messages than one."""
+        now_ms, sessions = self.boot_clock() * 1000, self.sessions.values()
+        is_sent = any(each.is_direct and each.due_ms < now_ms for each in sessions)
+        early_ms = 1000 * interval if is_sent else 0
+        return [each for each in sessions if each.due_ms < now_ms + early_ms * each.is_direct]
+
+    def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
+        """Yield the tasks that renew these sessions. They are grouped so that a lock holder never
+        waits for the check of sessions that may be stuck waiters."""
+        groups: dict[tuple[bool, bool], list[Session]] = {}
+        for each in due:
+            key = each.is_direct, waiters.is_in_doubt(self._node, each)
+            groups.setdefault(key, []).append(each)
+        for (_, is_in_doubt), group in groups.items():
+            yield partial(self._keep_unless_waiting if is_in_doubt else self._keep_alive, group)
+
+    async def _keep_unless_waiting(self, sessions: Sequence[Session]) -> None:
+        waiting = await waiters.stuck_waiters(self._node, sessions)
+        await self._keep_alive([each for each in sessions if each.id not in waiting])
+
+    async def _until_new_leader(self) -> None:
+        state = self._node.core.state
+        known = state.current_term if state.leader is not None else None
+        while state.leader is None or state.current_term == known:
+            await self._node.core.roles_changed.park()
+
+    async def _keep_alive(self, sessions: Sequence[Session]) -> None:
+        """Renew these sessions, which are all direct or all not, and tell them the result."""
+        if not sessions:
+            return
+        ids = [each.id for each in sessions[:MAX_KEPT_ALIVE]]
+        sent, has_grace = self.boot_clock(), False
+        if sessions[0].is_direct:
+            has_grace = trio.current_time() < self._graced_until
+            answer = self._node.renewals.renew(ids, ANSWER_TIMEOUT, grace=has_grace)
+        else:
+            answer = self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
+        with suppress(CallFailed):  # silence is not a loss
+            await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))
+
+    async def _tell(
+        self, ids: Sequence[int], sent: float, grace: float, lost: Mapping[int, str]
+    ) -> None:
+        """Notify the sessions in batches, because each notification wakes a task."""
+        for count, id_ in enumerate(ids, 1):
+            if id_ in lost:
+                self.lose(id_, lost[id_])
+            elif id_ in self.sessions:
+                self.sessions[id_].renew(sent, grace)
+            if count % TOLD_AT_ONCE == 0:
+                await trio.lowlevel.checkpoint()
+
+    def lose(self, lease: int, reason: str) -> None:
+        session = self.sessions.pop(lease, None)
+        if session is not None:
+            session.lose(reason)
+
+
+def lost_in(answer: KeepAliveResponse) -> dict[int, str]:
+    """Return the leases that cannot be renewed, with the reason for each. If a client has chosen
+    the ID of one, the lease that originally had that ID is gone."""
+    return dict.fromkeys((*answer.gone, *dict(answer.chosen)), GONE) | dict(answer.closed)
