@@ -60,7 +60,7 @@ WORKERS ?= $(shell nproc)
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadgroup
 SHORT := smoke or not (system or long)
 # The tests on booted hosts have targets of their own.
-UNBOOTED := --ignore tests/package --ignore tests/fence
+UNBOOTED := --ignore tests/hosts/package --ignore tests/hosts/fence
 
 # The checks take one core, while the tests start on the other.
 test: $(VENV)/dev.stamp
@@ -73,7 +73,7 @@ test-all: check
 
 # Their files are in memory if there is room, so that a slow disk does not slow them down.
 test-short: $(VENV)/dev.stamp
-	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
+	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.support.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
 
 test-long: $(VENV)/dev.stamp
 	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))'
@@ -81,18 +81,18 @@ test-long: $(VENV)/dev.stamp
 # Freezes all processes of another target, or of the tests that TESTS names, now and then.
 TARGET ?= test
 test-stalls: $(VENV)/dev.stamp
-	$(BIN)/python -m tests.stalls $(call option,SEED,seed) $(call option,EVERY,every) -- \
+	$(BIN)/python -m tests.support.stalls $(call option,SEED,seed) $(call option,EVERY,every) -- \
 		$(if $(TESTS),$(PYTEST) $(TESTS),make --no-print-directory $(TARGET))
 
 test-upgrade: $(VENV)/dev.stamp
-	$(PYTEST) tests/upgrade/live
+	$(PYTEST) tests/compatibility/upgrade/live
 
 # It fetches the programs that it needs into the user's cache, and runs them on loopback.
 test-clients: $(VENV)/dev.stamp
-	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/clients
+	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/system/clients
 
 test-model:
-	$(PYTHON) -m tests.model $(ONLY)
+	$(PYTHON) -m tests.simulation.model $(ONLY)
 
 ROUNDS_TO_EXPLORE ?= 10
 test-explore: $(VENV)/dev.stamp
@@ -161,31 +161,31 @@ endif
 
 # Debian systems booted with systemd-nspawn, as root; where that cannot be, skipped with the reason.
 test-system: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/package
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/hosts/package
 
 test-chaos: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.chaos \
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos \
 		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
 
 test-fence: deb $(VENV)/dev.stamp
-	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/fence
+	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/hosts/fence
 
 test-disks: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.disks $(ONLY) \
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.disks $(ONLY) \
 		$(call option,SUITE,suite) $(call option,FAULTS,faults) $(call option,SEED,seed) \
 		$(call option,MINUTES,minutes)
 
 bench-failover: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.failover \
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.failover \
 		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
 		$(call option,MINUTES,minutes) $(call option,TTL,ttl) $(call option,SEED,seed) \
 		$(call option,SUITE,system)
 
 bench-pacemaker: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.package.pacemaker
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.pacemaker
 
 test-system-all: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/package
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/hosts/package
 
 # One after the other: a later lock obeys the earlier ones. `make lock UPGRADE=` only adds what is new.
 lock: $(VENV)/dev.stamp

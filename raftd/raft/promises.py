@@ -6,7 +6,7 @@ committed (paper 5.4.2), one round trip before the leader could say so.
 
 The follower may then answer clients before the leader knows of the commit. A read must therefore
 determine the outcome of each open promise: see `is_accounted_for`. The paper has none of this.
-tests/model/promises.pml checks these rules.
+tests/simulation/model/promises.pml checks these rules.
 """
 
 from __future__ import annotations

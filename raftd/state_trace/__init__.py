@@ -17,7 +17,7 @@ The trace differs from what raftd does where the specification is different:
 * After a restart, the commit index is that of the last "Ready".
 
 In the specification only a leader commits first. For this reason, a leader that writes a trace
-gives no promises (raftd.raft.promises), which have a model of their own in tests/model.
+gives no promises (raftd.raft.promises), which have a model of their own in tests/simulation/model.
 
 Some of what raftd does is missing in the specification. It rejects a trace from there on:
 

@@ -6,7 +6,8 @@ list alone is not enough, because DRBD calls no handler when the peer's disk fai
 
 To apply a `Rule`, a host reads the record, *then* looks at DRBD, and then writes the decision's
 list if the record's revision is unchanged. No rule depends on a lock or a clock, so any step may be
-delayed indefinitely. tests/workloads/test_disk_rules.py checks the rules against a model of DRBD.
+delayed indefinitely. tests/raftd/workloads/test_disk_rules.py checks the rules against a model of
+DRBD.
 """
 
 from __future__ import annotations

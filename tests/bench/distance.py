@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 
 from tests.bench.generator import SOURCE, Failed
-from tests.system.cluster import free_port
+from tests.support.daemons.cluster import free_port
 
 SYNC_MS = 1
 MEMORY = Path("/dev/shm")

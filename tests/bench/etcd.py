@@ -19,10 +19,10 @@ from typing import Any
 from tests.bench.distance import Distance
 from tests.bench.generator import Failed
 from tests.bench.systems import NODES
-from tests.clients.unpacking import etcd_of
-from tests.etcd.authority import Authority
-from tests.system.cluster import free_port
-from tests.system.waiting import wait_until
+from tests.raftd.etcd.authority import Authority
+from tests.support.daemons.cluster import free_port
+from tests.support.waiting import wait_until
+from tests.system.clients.unpacking import etcd_of
 
 NEWEST_FIRST = ("sid", "trixie", "bookworm")
 QUOTA_BYTES = 8 << 30

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.bench.results import Restart
 from tests.bench.systems import Cluster
-from tests.system.waiting import wait_until
+from tests.support.waiting import wait_until
 
 EVERY_S = 0.02
 PATIENCE_S = 60.0

@@ -23,11 +23,11 @@ import msgspec
 from raftd.state_machine.sqlite import SqliteState
 from tests.bench import events, generator, services
 from tests.bench.generator import Sample
-from tests.bench.processes import MIB, memory
 from tests.bench.scenarios import WINDOW
 from tests.bench.soak import soak
 from tests.bench.systems import Raftd
 from tests.bench.tables import Table
+from tests.support.processes import MIB, memory
 
 WHOLE_LOG = {"snapshot_log_bytes": 1 << 36}
 LOG_VALUE = 16 << 10

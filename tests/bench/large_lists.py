@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 
 from raftd.etcd.messages import pb
 from raftd.etcd.methods import grpc_path
-from tests.etcd.clients import BY_NAME, Grpc, b64, url_of, with_ports
-from tests.system.cluster import Cluster
+from tests.raftd.etcd.clients import BY_NAME, Grpc, b64, url_of, with_ports
+from tests.support.daemons.cluster import Cluster
 
 RANGE = {"key": b"/list/", "range_end": b"/list0"}
 MiB = 1 << 20

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 
 from tests.bench.generator import Sample
-from tests.bench.processes import cpu_seconds, machine_cpu_seconds
+from tests.support.processes import cpu_seconds, machine_cpu_seconds
 
 
 class Options(msgspec.Struct, frozen=True):

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 from tests.bench.distance import SYNC_MS
 from tests.bench.generator import Sample
 from tests.bench.goals import Goal, goals
-from tests.bench.processes import MIB
 from tests.bench.results import Results
 from tests.bench.scenarios import LEASES, WATCHERS, WINDOW
 from tests.bench.systems import ELECTION_TIMEOUT_MS
+from tests.support.processes import MIB
 
 QUIET_CORES = 0.1
 """With less than this, other processes did not disturb the measurement."""

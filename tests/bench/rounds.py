@@ -14,11 +14,11 @@ from raftd.node.admin.trimming import RECENT_FACTOR
 from raftd.state_machine.kv.history import EVENT_BYTES
 from tests.bench import generator
 from tests.bench.generator import Sample
-from tests.bench.processes import cpu_seconds, memory
 from tests.bench.profiles import Profiles
 from tests.bench.results import MemoryRow, Results, Row
 from tests.bench.scenarios import KEYS, SMALL, WINDOW, Scenario
 from tests.bench.systems import Cluster
+from tests.support.processes import cpu_seconds, memory
 
 IDLE_S = 3.0
 FILL_S = 60

@@ -13,11 +13,11 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.bench.processes import MIB
 from tests.bench.tables import Table
-from tests.package import debian
-from tests.package.hosts import Hosts
-from tests.package.machine import Machine
+from tests.hosts.package import debian
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.machine import Machine
+from tests.support.processes import MIB
 
 SERVICE = "[Service]\nExecStart=/bin/sleep infinity\n"
 IDLE_S = 20

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.bench.processes import MIB, memory, open_files
 from tests.bench.systems import Raftd
 from tests.bench.tables import Table
+from tests.support.processes import MIB, memory, open_files
 
 WARM_SHARE = 1 / 3
 """The first part of the rows is ignored, because caches and arenas fill up."""

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from tests.bench.goals import ROWS, goals, ratios
-from tests.bench.processes import MIB
 from tests.bench.results import Results
 from tests.bench.tables import number
+from tests.support.processes import MIB
 
 
 def summary(runs: Sequence[Results]) -> Iterator[str]:

@@ -10,11 +10,11 @@ from typing import Any, Protocol
 
 from raftd.state_machine import features
 from tests.bench.distance import Distance
-from tests.etcd.authority import Authority
-from tests.system.client import CallError, NoAnswer, NoConnection
-from tests.system.cluster import free_port
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.raftd.etcd.authority import Authority
+from tests.support.daemons.client import CallError, NoAnswer, NoConnection
+from tests.support.daemons.cluster import free_port
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 
 NODES = 3
 ELECTION_TIMEOUT_MS = (1000, 2000)

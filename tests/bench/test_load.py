@@ -15,8 +15,8 @@ from tests.bench import comparison, distance, generator
 from tests.bench.comparison import Plan, compare
 from tests.bench.measuring import Measurement, Options, parse
 from tests.bench.systems import NODES, Raftd
-from tests.stalls.meter import METER
-from tests.system.cluster import STEADY
+from tests.support.daemons.cluster import STEADY
+from tests.support.stalls.meter import METER
 
 PYTHON = [sys.executable, "-m", "tests.bench.python_load"]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import os
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -13,9 +12,11 @@ from typing import NamedTuple
 import pytest
 
 from raftctl.cli import main
-from raftd.client import discovery
-from tests.raftctl import canned
-from tests.raftctl.fake_daemon import FakeDaemon
+from tests.support import canned
+from tests.support.fake_daemon import FakeDaemon
+from tests.support.surroundings import surroundings
+
+__all__ = ["surroundings"]
 
 _GOLDEN = Path(__file__).parent / "golden"
 
@@ -69,30 +70,6 @@ class _Errors(io.TextIOWrapper):
 
     def write(self, text: str) -> int:
         return self._text.write(text)
-
-
-@pytest.fixture(autouse=True)
-def surroundings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """No daemon and no unit of this machine is found, and time, colour and language are always the
-    same."""
-    runtime = tmp_path / "run"
-    runtime.mkdir(mode=0o700)
-    monkeypatch.setattr(discovery, "SYSTEM_DIRECTORY", str(tmp_path / "system"))
-    monkeypatch.setattr("raftctl.diagnosis.stopped_node.SYSTEM_DIRECTORY", tmp_path / "etc")
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
-    (tmp_path / "bin").mkdir()
-    for program in ("systemctl", "journalctl"):
-        (tmp_path / "bin" / program).symlink_to("/bin/false")
-    monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
-    monkeypatch.setenv("TERM", "xterm-256color")
-    monkeypatch.setenv("TZ", "UTC")
-    for name in ("RAFTD_SOCKET", "NO_COLOR", "RAFTCTL_DEBUG"):
-        monkeypatch.delenv(name, raising=False)
-    time.tzset()
-    yield
-    monkeypatch.undo()
-    time.tzset()
 
 
 @pytest.fixture

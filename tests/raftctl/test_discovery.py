@@ -12,7 +12,7 @@ import pytest
 from raftd.client import discovery
 from raftd.ha.systemd import services
 from tests.raftctl.conftest import Raftctl
-from tests.raftctl.fake_daemon import FakeDaemon
+from tests.support.fake_daemon import FakeDaemon
 
 
 class Host:

@@ -15,9 +15,9 @@ from raftd import __version__
 from raftd.ha.base import exit_codes
 from raftd.ha.cluster import call_errors
 from raftd.varlink.protocol import INTERFACES, interface_text
-from tests.raftctl.canned import base64
 from tests.raftctl.conftest import Raftctl
-from tests.raftctl.fake_daemon import SILENCE, Error, FakeDaemon, Raw
+from tests.support.canned import base64
+from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw
 
 _REASON = {"reason": "because"}
 

@@ -15,18 +15,17 @@ import sys
 import termios
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.raftctl import canned
-from tests.raftctl.fake_daemon import SILENCE, FakeDaemon, Stream
 from tests.raftctl.screen import Screen
+from tests.support import canned
+from tests.support.fake_daemon import SILENCE, FakeDaemon, Stream
+from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.system
 
 _RAFTCTL = [sys.executable, "-m", "raftctl"]
-_REPOSITORY = Path(__file__).parents[2]
 
 
 def _environment(daemon: FakeDaemon, **more: str) -> dict[str, str]:
@@ -40,7 +39,7 @@ def _run(daemon: FakeDaemon, command: str, **more: str) -> subprocess.CompletedP
         ["bash", "-c", script],
         capture_output=True,
         env=_environment(daemon, **more),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         timeout=30,
         check=False,
     )
@@ -68,7 +67,7 @@ class Terminal:
             stdout=slave,
             stderr=slave,
             env=_environment(daemon, **more),
-            cwd=_REPOSITORY,
+            cwd=REPOSITORY,
             start_new_session=True,
             preexec_fn=_at_a_terminal,  # noqa: PLW1509
         )
@@ -140,7 +139,7 @@ def test_a_reader_that_was_never_there(daemon: FakeDaemon, command: str) -> None
         stdout=writer,
         stderr=subprocess.PIPE,
         env=_environment(daemon),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         timeout=30,
         check=False,
     )
@@ -200,7 +199,7 @@ def test_ctrl_c_ends_with_130_quietly(daemon: FakeDaemon, command: str) -> None:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         env=_environment(daemon),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         preexec_fn=_takes_ctrl_c,  # noqa: PLW1509
     ) as process:
         assert asked.wait(20)
@@ -229,7 +228,7 @@ def test_ctrl_c_between_two_replies_prints_no_warning(daemon):
     ended = subprocess.run(
         [sys.executable, "-c", _INTERRUPTED_BEFORE_A_STEP, "log", "tail", "-f", "--from", "1"],
         env=_environment(daemon),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         capture_output=True,
         check=False,
         timeout=60,
@@ -293,7 +292,7 @@ def _imported(daemon: FakeDaemon, *words: str) -> set[str]:
     done = subprocess.run(
         [sys.executable, "-c", _MODULES, *words],
         env=_environment(daemon),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         capture_output=True,
         text=True,
         timeout=30,
@@ -339,7 +338,7 @@ def _complete(daemon: FakeDaemon, line: str) -> list[str]:
             COMP_WORDS=line,
             COMP_CWORD=str(len(words) - 1),
         ),
-        cwd=_REPOSITORY,
+        cwd=REPOSITORY,
         capture_output=True,
         text=True,
         timeout=30,

@@ -6,11 +6,11 @@ import select
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-from tests.raftctl import canned
+from tests.support import canned
+from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.system
 
@@ -49,7 +49,7 @@ class Shell:
                 "TERM": "dumb",
                 "LANG": "C.UTF-8",
                 "RAFTD_SOCKET": str(socket),
-                "PYTHONPATH": str(Path(__file__).parents[2]),
+                "PYTHONPATH": str(REPOSITORY),
             },
         )
         os.close(other)
@@ -132,7 +132,7 @@ def test_bash_gets_only_what_is_safe_at_the_cursor(daemon, variables, expected):
     found = subprocess.check_output(
         [sys.executable, "-m", "tests.raftctl.patient"],
         env=os.environ | variables,
-        cwd=Path(__file__).parents[2],
+        cwd=REPOSITORY,
         text=True,
     )
     assert found.splitlines() == [f"plain,{word}" for word in expected]

@@ -17,7 +17,7 @@ from raftctl.output.table import Cell, Column
 from raftd.ha.base import formats, text
 from raftd.ha.cluster import answers
 from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
-from tests.system.node import REPOSITORY
+from tests.support.paths import REPOSITORY
 
 
 @pytest.mark.parametrize(

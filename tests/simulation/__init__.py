@@ -5,7 +5,7 @@
     python -m tests.simulation --mutations       which invariant catches which deliberate bug
 
 What is real: the whole node (raftd.node), with the algorithm and the storage, on trio. What is
-simulated lies below it: the disk (tests/storage/simulation.py), the network, the threads, the
+simulated lies below it: the disk (tests/raftd/storage/simulation.py), the network, the threads, the
 clocks, and the file of the state machine, whose tables are the real ones in SQLite's memory.
 
 `world` runs it all, `plan` says what a seed decides. `hosts` starts nodes, and deals with how they

@@ -17,7 +17,7 @@ nodes put out: their updates, messages and disks.
     configuration in force the last one in the log, or else the snapshot's (section 6)
     durable state          what was promised to be on disk comes back in the next life
 
-Of the members, what tests.raft.invariants_membership says.
+Of the members, what tests.raftd.raft.invariants_membership says.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Clients: each does one operation at a time, with a value of its own every time, and writes down
-what it saw (tests.history). An operation without an answer is never repeated: what comes next is
-a new one."""
+what it saw (tests.support.history). An operation without an answer is never repeated: what comes
+next is a new one."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from raftd.state_machine.kv.commands import (
     encode,
 )
 from raftd.state_machine.kv.queries import Pages, decode_answer, decode_items
-from tests.history import Kind, Operation, Outcome
 from tests.simulation.threads import Killed
 from tests.simulation.violation import Violation
+from tests.support.history import Kind, Operation, Outcome
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

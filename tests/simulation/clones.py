@@ -18,12 +18,12 @@ from raftd.node.start import open_data
 from raftd.state_machine import features
 from raftd.storage.disk import Disk
 from raftd.wire.client_messages import SessionsRequest
+from tests.raftd.storage.simulation import DATA, SimulatedFiles
 from tests.simulation.host import Host
 from tests.simulation.hosts import CLUSTER_ID
 from tests.simulation.keys import SimulatedKeyStore
 from tests.simulation.process import Process
 from tests.simulation.violation import Violation
-from tests.storage.simulation import DATA, SimulatedFiles
 
 NOTHING = "a clone takes nothing over"
 POLL = 0.02

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from raftd.api.leases import leases
 from raftd.raft.configuration import Configuration
+from tests.raftd.storage.simulation import SimulatedFiles
 from tests.simulation.machine import Machine
 from tests.simulation.shadow import Durable
 from tests.simulation.virtual_time import Clock
-from tests.storage.simulation import SimulatedFiles
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

@@ -14,13 +14,13 @@ from raftd.storage.disk import (
     DiskFull,
     StorageFailed,
 )
+from tests.raftd.storage.simulation import DATA, Crashed
 from tests.simulation.host import Host
 from tests.simulation.keys import SimulatedKeyStore
 from tests.simulation.machine import Machine
 from tests.simulation.process import Process, WatchedDisk
 from tests.simulation.threads import Killed
 from tests.simulation.violation import Violation
-from tests.storage.simulation import DATA, Crashed
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

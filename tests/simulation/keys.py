@@ -24,10 +24,10 @@ from raftd.storage.directory import Directory
 from raftd.transport.trust import OwnKey, fingerprint
 from raftd.wire import address, joining
 from raftd.wire.joining import JoinRefused, JoinRequest, JoinResponse
+from tests.raftd.storage.simulation import DATA
 from tests.simulation.host import NOON
 from tests.simulation.operators import EXPECTED_ERRORS
 from tests.simulation.violation import Violation
-from tests.storage.simulation import DATA
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

@@ -1,12 +1,12 @@
-"""What must be true of members that change (tests.raft.invariants_membership)."""
+"""What must be true of members that change (tests.raftd.raft.invariants_membership)."""
 
 from __future__ import annotations
 
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from tests.raft import invariants_membership as properties
-from tests.raft.history import InvariantViolated
+from tests.raftd.raft import invariants_membership as properties
+from tests.raftd.raft.history import InvariantViolated
 from tests.simulation.violation import Violation
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class _Known:
-    """What tests.raft.invariants_membership wants to know of the past."""
+    """What tests.raftd.raft.invariants_membership wants to know of the past."""
 
     def __init__(self, commit_index: int) -> None:
         self.commit_index = commit_index

@@ -1,7 +1,7 @@
 """Mutations of direct leases (raftd.node.sessions). Each leaves out one rule.
 
-tests/model/renewals.pml has three more omissions, which cause no violation here because the daemon
-has a second protection:
+tests/simulation/model/renewals.pml has three more omissions, which cause no violation here because
+the daemon has a second protection:
 
 * NAMES_ONLY: the members refuse all messages of a removed node, also if its name is reused.
 * SNAPSHOT_UNAPPLIED: a leader asks only when its own notes, which have the grace, are overdue.

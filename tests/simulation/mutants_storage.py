@@ -15,9 +15,9 @@ from raftd.storage.recovery import Recovery
 from raftd.storage.scan import Scan
 from raftd.storage.snapshots import Snapshots
 from raftd.storage.wal import Wal
+from tests.raftd.storage.simulation import SimulatedFiles
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
-from tests.storage.simulation import SimulatedFiles
 
 
 def _without(patches: Patches, owner: Any, method: str, call: str) -> None:

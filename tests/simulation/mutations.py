@@ -5,7 +5,7 @@ caught it when it was last looked for; should the code have changed so that it d
 others are tried, up to `LIMIT`. A bug that names a story (stories.py) needs no seed.
 
 Some bugs need so rare a coincidence that hundreds of seeds do not meet it. Ordinary tests show
-them. In tests/raft, a server
+them. In tests/raftd/raft, a server
 
 * believes an answer of an older term,
 * sends entries that it has read for an earlier leadership,

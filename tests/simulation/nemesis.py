@@ -8,9 +8,9 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from raftd.state_machine.features import SUPPORTED
+from tests.raftd.storage.simulation import SimulatedFiles
 from tests.simulation.coincidences import Coincidences
 from tests.simulation.host import Host
-from tests.storage.simulation import SimulatedFiles
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

@@ -3,7 +3,7 @@ happen.
 
 They are careful: nobody removes members until those that are left can never agree. A host for a new
 member starts when the entry that admits it is committed. It has a name of its own (names that are
-used again: tests/raft/simulation.py).
+used again: tests/raftd/raft/simulation.py).
 """
 
 from __future__ import annotations

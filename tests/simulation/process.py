@@ -26,13 +26,13 @@ from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import Disk, DiskFull
 from raftd.transport.trust import Certified
+from tests.raftd.storage.simulation import Crashed
 from tests.simulation.host import NOON, Host
 from tests.simulation.machine import Machine
 from tests.simulation.network import Port
 from tests.simulation.shadow import Attempt, Durable, ShadowLog
 from tests.simulation.threads import Killed, SimulatedScheduler
 from tests.simulation.virtual_time import own_clock
-from tests.storage.simulation import Crashed
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

@@ -22,9 +22,9 @@ from raftd.state_machine.kv.commands import (
     unwrapped,
 )
 from raftd.state_machine.kv.queries import Scope
+from tests.raftd.state_machine.kv.interval_model import Model, Requests, as_modelled
 from tests.simulation.callers import Client
 from tests.simulation.violation import Violation
-from tests.state_machine.kv.interval_model import Model, Requests, as_modelled
 
 KEYS = (b"ra", b"raftd", b"raftd0", b"rb", b"rb/1")
 """The key of the compaction is between these."""

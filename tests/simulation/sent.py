@@ -1,5 +1,5 @@
 """What a node may send, by what all nodes know. What it may send by its own disk is the business of
-tests/raft/durability_law.py.
+tests/raftd/raft/durability_law.py.
 
 Votes are counted here: one in a term, over all lives.
 """
@@ -18,7 +18,7 @@ from raftd.raft.messages import (
 )
 from raftd.raft.state import Role
 from raftd.raft.update import Outgoing
-from tests.raft.durability_law import check_durable
+from tests.raftd.raft.durability_law import check_durable
 from tests.simulation.violation import Violation
 
 if TYPE_CHECKING:

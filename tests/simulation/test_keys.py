@@ -17,11 +17,11 @@ from raftd.raft.changes import AddMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.wire import codec, joining
 from raftd.wire.client_messages import RosterRequest
+from tests.raftd.varlink.fake_node import FakeNode
 from tests.simulation import stories_keys
 from tests.simulation.campaign import one_line, run_seed
 from tests.simulation.keys import STRANGER, first_key
 from tests.simulation.stage import play
-from tests.varlink.fake_node import FakeNode
 
 
 @pytest.mark.parametrize("name", stories_keys.ALL)

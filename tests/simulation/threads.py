@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftd.scheduler.future import Future, Work
 from raftd.scheduler.scheduler import Args, Call, Done, Scheduler, release_tasks
-from tests.storage.simulation import Crashed
+from tests.raftd.storage.simulation import Crashed
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

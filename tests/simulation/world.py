@@ -16,8 +16,6 @@ import msgspec
 import trio
 
 from raftd.state_machine import features
-from tests.history import Operation
-from tests.linearizability import Undecided, check
 from tests.simulation import virtual_time
 from tests.simulation.accounts import Accounts
 from tests.simulation.checker import Checker
@@ -40,6 +38,8 @@ from tests.simulation.state_trace import StateTrace
 from tests.simulation.trace import Trace
 from tests.simulation.violation import Violation
 from tests.simulation.virtual_time import VirtualTime
+from tests.support.history import Operation
+from tests.support.linearizability import Undecided, check
 
 
 class Result(msgspec.Struct):

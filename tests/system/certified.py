@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.certificates import make
-from tests.system.cluster import Cluster, free_port
+from tests.support.certificates import make
+from tests.support.daemons.cluster import Cluster, free_port
 
 
 def issue(cluster: Cluster) -> Path:

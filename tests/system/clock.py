@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.node import Node
+from tests.support.daemons.node import Node
 
 _PLACES = ("/usr/lib", "/usr/lib64", "/usr/local/lib")
 _LIBRARY = "libfaketimeMT.so.1"

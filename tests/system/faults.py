@@ -7,11 +7,11 @@ import time
 from collections.abc import Callable, Mapping
 
 from raftd.exit_status import ExitStatus
-from tests.system.client import CallError, NoAnswer, NoConnection
+from tests.support.daemons.client import CallError, NoAnswer, NoConnection
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
 from tests.system.clock import WallClock
-from tests.system.cluster import Cluster
 from tests.system.network import Network
-from tests.system.node import Node
 from tests.system.small_disk import fill
 from tests.system.tracing import Trace
 

@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from raftd.client import Client, Compare, Get, Put
 from raftd.client.errors import Disconnected
 from raftd.errors import CallFailed, OutcomeUnknown
-from tests.system.cluster import Cluster
-from tests.system.node import Node
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
 
 PATIENCE = 600.0
 TIMEOUT = 60.0

@@ -12,9 +12,9 @@ from click.testing import CliRunner
 from raftd.cli import cli
 from raftd.config import places
 from raftd.node.keys.keyring import KeyStore
-from tests.system.cluster import free_port
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.cluster import free_port
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 
 
 @contextmanager

@@ -13,9 +13,9 @@ import sys
 import time
 from collections.abc import Sequence
 
-from tests.history import Recorder
-from tests.system.cluster import Cluster
-from tests.system.load import WRITES, Load, assert_all_there, assert_linearizable, summary
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.load import WRITES, Load, assert_all_there, assert_linearizable, summary
+from tests.support.history import Recorder
 
 WRITES_BETWEEN = 60
 

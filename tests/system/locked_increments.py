@@ -20,7 +20,7 @@ from collections.abc import Sequence
 
 from raftd.client import Client, Compare, Put
 from raftd.errors import CallFailed
-from tests.system.node import Node
+from tests.support.daemons.node import Node
 from tests.system.soak import surroundings
 
 TIMEOUT = 60.0

@@ -6,12 +6,12 @@ import shutil
 import tomllib
 from typing import Any
 
-from tests.history import Recorder
-from tests.system.client import CallError, NoAnswer, NoConnection
-from tests.system.cluster import Cluster, free_port
-from tests.system.load import assert_linearizable, read_back
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.client import CallError, NoAnswer, NoConnection
+from tests.support.daemons.cluster import Cluster, free_port
+from tests.support.daemons.load import assert_linearizable, read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 
 TIMEOUT_MS = 10_000
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Generator
 from typing import Any
 
-from tests.system.cluster import Cluster
+from tests.support.daemons.cluster import Cluster
 from tests.system.network import Network, require_namespaces
 
 NAMES = ("node1", "node2", "node3")

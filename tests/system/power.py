@@ -26,11 +26,11 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.history import Recorder
-from tests.system.client import CallError, NoAnswer, NoConnection, encode
-from tests.system.cluster import Cluster
-from tests.system.load import WRITES, Load, assert_all_there, assert_linearizable, summary
-from tests.system.node import Node
+from tests.support.daemons.client import CallError, NoAnswer, NoConnection, encode
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.load import WRITES, Load, assert_all_there, assert_linearizable, summary
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
 from tests.system.small_disk import mounted
 
 DISK_MB = 512

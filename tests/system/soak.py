@@ -6,8 +6,8 @@ Three (or --nodes) daemons run in rounds. In each round, clients work on new key
 happen (tests.system.faults): kills, pauses, restarts, transfers; as root also partitions, one-way
 cuts, lost packets and full disks; with strace, syncs that fail; with libfaketime, clocks that jump.
 After each round, all nodes must reach the same state, and the history of the round must be
-linearizable. FILE gets all operations, in the format of tests.history. At the first fault in raftd,
-the exit status is 1, and the daemons' logs are printed and kept."""
+linearizable. FILE gets all operations, in the format of tests.support.history. At the first fault
+in raftd, the exit status is 1, and the daemons' logs are printed and kept."""
 
 from __future__ import annotations
 
@@ -24,12 +24,18 @@ from typing import Any
 
 import pytest
 
-from tests.history import Recorder
+from tests.support.daemons.cluster import KEEP, Cluster, free_port
+from tests.support.daemons.load import (
+    Load,
+    assert_linearizable,
+    assert_same_state,
+    read_back,
+    summary,
+)
+from tests.support.history import Recorder
 from tests.system.certified import issue
 from tests.system.clock import WallClock, find_library
-from tests.system.cluster import KEEP, Cluster, free_port
 from tests.system.faults import LONGEST_S, Faults
-from tests.system.load import Load, assert_linearizable, assert_same_state, read_back, summary
 from tests.system.network import Network, require_namespaces
 from tests.system.small_disk import mounted
 from tests.system.tracing import require_strace

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import tomllib
-from pathlib import Path
 
 import pytest
 
-from tests.history import Recorder
-from tests.system.client import CallError
-from tests.system.cluster import STEADY, Cluster, free_port
-from tests.system.load import read_back
+from tests.support.daemons.client import CallError
+from tests.support.daemons.cluster import STEADY, Cluster, free_port
+from tests.support.daemons.load import read_back
+from tests.support.daemons.node import Node, tcp_ports
+from tests.support.history import Recorder
+from tests.support.paths import REPOSITORY
 from tests.system.members import add, change
-from tests.system.node import Node, tcp_ports
 
-SHIPPED = Path(__file__).parents[2] / "etc" / "node1.toml"
+SHIPPED = REPOSITORY / "etc" / "node1.toml"
 
 
 def alone() -> Cluster:

@@ -14,9 +14,9 @@ from msgspec import inspect as types
 
 from raftd.varlink import protocol
 from raftd.varlink.protocol import CallError
-from tests.system.cluster import Cluster
-from tests.varlink.clients import call_bytes
-from tests.varlink.handler_calls import INTERFACES, check_error, checked
+from tests.raftd.varlink.clients import call_bytes
+from tests.raftd.varlink.handler_calls import INTERFACES, check_error, checked
+from tests.support.daemons.cluster import Cluster
 
 NUMBERS = [
     0,

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 
-from tests.history import Recorder
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.load import Load, assert_linearizable, read_back
+from tests.support.daemons.node import Node
+from tests.support.daemons.undisturbed import undisturbed
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 from tests.system.clock import WallClock, require_library
-from tests.system.cluster import STEADY, Cluster
-from tests.system.load import Load, assert_linearizable, read_back
-from tests.system.node import Node
-from tests.system.undisturbed import undisturbed
-from tests.system.waiting import wait_until
 
 DAY = 86_400
 

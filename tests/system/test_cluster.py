@@ -8,12 +8,12 @@ import signal
 
 import pytest
 
-from tests.history import Recorder
-from tests.system.client import CallError, decode, encode
-from tests.system.cluster import STEADY, Cluster
-from tests.system.load import Load, assert_linearizable, assert_same_state, read_back
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.client import CallError, decode, encode
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.load import Load, assert_linearizable, assert_same_state, read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 
 KEYS = [f"key{number}" for number in range(4)]
 

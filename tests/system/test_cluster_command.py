@@ -13,10 +13,11 @@ from typing import Self
 
 import pytest
 
-from tests.system.client import CallError, Client, NoAnswer, NoConnection
-from tests.system.cluster import free_port
-from tests.system.node import REPOSITORY, tcp_ports
-from tests.system.waiting import wait_until
+from tests.support.daemons.client import CallError, Client, NoAnswer, NoConnection
+from tests.support.daemons.cluster import free_port
+from tests.support.daemons.node import tcp_ports
+from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

@@ -5,10 +5,10 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from tests.history import Recorder
-from tests.system.cluster import STEADY, Cluster
-from tests.system.load import read_back
-from tests.system.node import Node
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.load import read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
 from tests.system.tracing import Trace, require_strace
 
 WRITES = "pwrite64,pwritev,pwritev2,fdatasync"

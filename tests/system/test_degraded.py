@@ -3,10 +3,10 @@
 import json
 from contextlib import suppress
 
-from tests.system.client import CallError, NoAnswer
+from tests.compatibility.upgrade.releases import CURRENT, run
+from tests.support.daemons.client import CallError, NoAnswer
+from tests.support.waiting import wait_until
 from tests.system.partitions import partitionable_cluster
-from tests.system.waiting import wait_until
-from tests.upgrade.releases import CURRENT, run
 
 
 def test_a_leader_that_loses_large_packets_steps_down():

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from raftd.client import Client, Refused
-from tests.system.cluster import Cluster
-from tests.system.commands import raftd
-from tests.system.node import Node
-from tests.system.restoring import (
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.commands import raftd
+from tests.support.daemons.node import Node
+from tests.support.daemons.restoring import (
     contents,
     digest,
     first_command,
@@ -19,7 +19,7 @@ from tests.system.restoring import (
     restore,
     restore_all,
 )
-from tests.system.waiting import wait_until
+from tests.support.waiting import wait_until
 
 
 def filled(cluster: Cluster, count: int = 30) -> dict[str, str]:

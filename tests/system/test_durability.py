@@ -9,10 +9,10 @@ import pytest
 
 from raftd.raft.messages import AppendEntriesResponse, RequestVoteRequest, RequestVoteResponse
 from raftd.wire import codec
-from tests.history import Recorder
-from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import STEADY, Cluster
-from tests.system.load import read_back
+from tests.support.daemons.client import CallError, NoAnswer
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.load import read_back
+from tests.support.history import Recorder
 from tests.system.tracing import Call, Trace, require_strace
 
 SENDS = "write,writev,sendto,sendmsg"

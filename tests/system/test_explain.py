@@ -7,12 +7,12 @@ import subprocess
 import sys
 from contextlib import suppress
 
-from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import STEADY, Cluster
+from tests.support.daemons.client import CallError, NoAnswer
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.waiting import wait_until
 from tests.system.partitions import partitionable_cluster
 from tests.system.small_disk import LIMITS, fill, mounted
 from tests.system.tracing import Trace, require_strace
-from tests.system.waiting import wait_until
 
 
 def raftctl(node, *arguments):

@@ -8,13 +8,13 @@ from collections.abc import Generator
 import pytest
 
 from raftd.exit_status import ExitStatus
-from tests.history import Recorder
-from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import Cluster
-from tests.system.load import Load, assert_linearizable, read_back
-from tests.system.node import Node
+from tests.support.daemons.client import CallError, NoAnswer
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.load import Load, assert_linearizable, read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 from tests.system.small_disk import LIMITS, fill, mounted
-from tests.system.waiting import wait_until
 
 KEYS = [f"key{number}" for number in range(4)]
 

@@ -12,15 +12,15 @@ from pathlib import Path
 import pytest
 
 from raftd.api.base.limits import Limits
-from tests.bench.processes import memory
-from tests.certificates import needs_openssl
-from tests.history import Recorder
+from tests.support.certificates import needs_openssl
+from tests.support.daemons.cluster import STEADY, Cluster, free_port
+from tests.support.daemons.load import read_back
+from tests.support.daemons.node import Node
+from tests.support.daemons.undisturbed import undisturbed
+from tests.support.history import Recorder
+from tests.support.processes import memory
+from tests.support.waiting import wait_until
 from tests.system.certified import issue
-from tests.system.cluster import STEADY, Cluster, free_port
-from tests.system.load import read_back
-from tests.system.node import Node
-from tests.system.undisturbed import undisturbed
-from tests.system.waiting import wait_until
 
 SP_REQUEST = b"\x00SP\x00\x00\x30\x00\x00"
 """The handshake of a request socket (SP protocol mapping for TCP, protocol 48)."""

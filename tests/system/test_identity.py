@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tests.history import Recorder
-from tests.system.cluster import Cluster, free_port
-from tests.system.load import read_back
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.cluster import Cluster, free_port
+from tests.support.daemons.load import read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 
 
 def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() -> None:

@@ -6,9 +6,10 @@ import subprocess
 import sys
 
 from raftd.ha.base.exit_codes import ExitCode
-from tests.system.cluster import Cluster
-from tests.system.node import REPOSITORY, Node
-from tests.system.waiting import PATIENCE_S
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
+from tests.support.paths import REPOSITORY
+from tests.support.waiting import PATIENCE_S
 
 
 def ask(node: Node, job: str) -> subprocess.Popen[bytes]:

@@ -18,9 +18,9 @@ from raftd.setup import new_host
 from raftd.setup.local_node import LocalNode
 from raftd.transport import guests
 from raftd.wire import joining
-from tests.certificates import make, needs_openssl
+from tests.support.certificates import make, needs_openssl
+from tests.support.waiting import wait_until
 from tests.system.joining import Site, renewal
-from tests.system.waiting import wait_until
 
 pytestmark = needs_openssl
 

@@ -1,6 +1,6 @@
 """Nodes with different limits replicate the same entries."""
 
-from tests.system.cluster import Cluster
+from tests.support.daemons.cluster import Cluster
 
 
 def test_an_entry_of_two_mebibytes_reaches_a_node_with_the_lowest_limits():

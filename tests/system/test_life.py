@@ -6,14 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.history import Recorder
-from tests.system.cluster import Cluster
-from tests.system.commands import raftd
-from tests.system.load import Load
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.commands import raftd
+from tests.support.daemons.load import Load
+from tests.support.daemons.node import Node
+from tests.support.daemons.restoring import contents, digest, restore_all
+from tests.support.history import Recorder
+from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 from tests.system.members import add, change, finish, forget, members, replace, wait_until_removed
-from tests.system.node import REPOSITORY, Node
-from tests.system.restoring import contents, digest, restore_all
-from tests.system.waiting import wait_until
 
 
 def test_a_cluster_that_grows_is_renewed_fails_and_is_restored_loses_nothing(

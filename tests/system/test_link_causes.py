@@ -6,12 +6,13 @@ import subprocess
 
 import pytest
 
-from tests.system.cluster import STEADY, Cluster, free_port
+from tests.compatibility.upgrade import site
+from tests.compatibility.upgrade.releases import CURRENT, run
+from tests.support.daemons.cluster import STEADY, Cluster, free_port
+from tests.support.daemons.node import Node
+from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces, own_loopback
-from tests.system.node import REPOSITORY, Node
-from tests.system.waiting import wait_until
-from tests.upgrade import site
-from tests.upgrade.releases import CURRENT, run
 
 
 def raftctl(node, words):

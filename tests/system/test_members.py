@@ -6,10 +6,12 @@ import shutil
 
 import pytest
 
-from tests.history import Recorder
-from tests.system.client import CallError
-from tests.system.cluster import STEADY, Cluster, free_port
-from tests.system.load import Load
+from tests.support.daemons.client import CallError
+from tests.support.daemons.cluster import STEADY, Cluster, free_port
+from tests.support.daemons.load import Load
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 from tests.system.members import (
     add,
     change,
@@ -21,9 +23,7 @@ from tests.system.members import (
     wait_until_removed,
     wait_until_voter,
 )
-from tests.system.node import Node
 from tests.system.partitions import partitionable_cluster
-from tests.system.waiting import wait_until
 
 
 def test_a_name_is_used_again_after_a_wipe_under_load() -> None:

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftd.client import Client
-from tests.history import Recorder
-from tests.system.client import CallError, NoAnswer
-from tests.system.cluster import STEADY
-from tests.system.load import Load, assert_linearizable, read_back
+from tests.support.daemons.client import CallError, NoAnswer
+from tests.support.daemons.cluster import STEADY
+from tests.support.daemons.load import Load, assert_linearizable, read_back
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 from tests.system.partitions import NAMES, partitionable_cluster
-from tests.system.waiting import wait_until
 
 KEYS = [f"key{number}" for number in range(4)]
 

@@ -6,9 +6,9 @@ import contextlib
 import os
 import sqlite3
 
-from tests.system.client import encode
-from tests.system.cluster import Cluster
-from tests.system.node import Node
+from tests.support.daemons.client import encode
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
 from tests.system.power import lose_power, mount_again, shut_down, write_early
 from tests.system.small_disk import mounted
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pynng
 
 from raftd.config.credentials import Credentials
-from tests.certificates import make, needs_openssl, of
+from tests.raftd.transport.keys import nng_tls
+from tests.support.certificates import make, needs_openssl, of
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 from tests.system.certified import encrypted, issue
-from tests.system.cluster import Cluster
 from tests.system.members import change
-from tests.system.node import Node
-from tests.system.waiting import wait_until
-from tests.transport.keys import nng_tls
 
 pytestmark = needs_openssl
 

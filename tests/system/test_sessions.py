@@ -8,10 +8,11 @@ import sys
 import pytest
 
 from raftd.client import Client, SessionLost
-from tests.system.cluster import Cluster
-from tests.system.node import REPOSITORY, Node
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
+from tests.support.paths import REPOSITORY
+from tests.support.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
 from tests.system.partitions import partitionable_cluster
-from tests.system.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
 
 PROGRAM = """
 import sys

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.system.cluster import STEADY, Cluster
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.undisturbed import undisturbed
 from tests.system.network import Network
 from tests.system.partitions import partitionable_cluster
-from tests.system.undisturbed import undisturbed
 
 KBIT = 500
 

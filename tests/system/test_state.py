@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.client import CallError
-from tests.system.cluster import STEADY, Cluster
-from tests.system.commands import raftctl
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.client import CallError
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.commands import raftctl
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 
 
 def fill(node: Node, count: int, size: int = 100, prefix: str = "key") -> dict[str, str]:

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftd.state_trace.file import VARIABLE
-from tests.state_trace.specification import judge
-from tests.system.cluster import STEADY, Cluster
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.raftd.state_trace.specification import judge
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 
 
 def test_the_specification_allows_the_trace_of_a_real_cluster(tmp_path: Path) -> None:

@@ -8,13 +8,13 @@ from raftd.config.credentials import Credentials
 from raftd.wire import codec
 from raftd.wire.client_messages import FailedResponse, RefusedResponse
 from raftd.wire.codec import Envelope
-from tests.certificates import needs_openssl, of
-from tests.node.test_strangers import LATER, questions
+from tests.raftd.node.test_strangers import LATER, questions
+from tests.raftd.transport.keys import nng_tls
+from tests.support.certificates import needs_openssl, of
+from tests.support.daemons.cluster import STEADY, Cluster
+from tests.support.daemons.node import Node
 from tests.system.certified import encrypted, issue
-from tests.system.cluster import STEADY, Cluster
 from tests.system.members import change
-from tests.system.node import Node
-from tests.transport.keys import nng_tls
 
 
 def assert_refused(node: Node, name: str, credentials: Credentials | None = None) -> None:

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import client_of, make, needs_openssl
-from tests.history import Recorder
+from tests.support.certificates import client_of, make, needs_openssl
+from tests.support.daemons.client import CallError
+from tests.support.daemons.cluster import STEADY, Cluster, free_port
+from tests.support.daemons.load import read_back
+from tests.support.daemons.node import Node
+from tests.support.history import Recorder
+from tests.support.waiting import wait_until
 from tests.system.certified import encrypted, issue
-from tests.system.client import CallError
-from tests.system.cluster import STEADY, Cluster, free_port
-from tests.system.load import read_back
-from tests.system.node import Node
-from tests.system.waiting import wait_until
 
 pytestmark = needs_openssl
 

@@ -12,8 +12,8 @@ from typing import NamedTuple, Self
 
 import pytest
 
-from tests.system.node import Node
-from tests.system.waiting import wait_until
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
 
 _LINE = re.compile(r"(?P<thread>\d+) +(?P<resumed><\.\.\. )?(?P<name>\w+)(?P<rest>.*)")
 _BASE = re.compile(r'iov_base="((?:\\x[0-9a-f]{2})*)"')

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from raftd.client import Change, Client
-from tests.system.cluster import Cluster
-from tests.system.node import Node
+from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.node import Node
 
 SIZE = 100_000
 WARM_UP_MB = 200

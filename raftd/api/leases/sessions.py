@@ -1,6 +1,6 @@
 """`Session`: the state of a lease that the node reports to its connected holder.
 
-raftd.api.leases.renewer keeps sessions alive, and raftd.api.leases.locks says which of them hold a lock.
+`renewer` keeps sessions alive, and `locks` says which of them hold a lock.
 """
 
 from __future__ import annotations

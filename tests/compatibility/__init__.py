@@ -1,0 +1,1 @@
+"""The data, programs and interfaces of earlier releases keep working."""

@@ -1,0 +1,36 @@
+"""`raftctl snapshot save` between this release and earlier ones, with and without a quorum."""
+
+import json
+
+import pytest
+
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, attempt, raftctl
+from tests.compatibility.upgrade.scenarios import cluster_of
+from tests.support.waiting import wait_until
+
+
+@pytest.mark.parametrize(
+    ("command", "daemon"),
+    [(CURRENT, FOURTH), (FOURTH, CURRENT), (CURRENT, FIFTH), (FIFTH, CURRENT)],
+)
+def test_save_works_across_releases(command, daemon, tmp_path):
+    with cluster_of(daemon, 2).start() as cluster:
+        node, file = cluster["node1"], tmp_path / "backup"
+
+        def save(*options):
+            file.unlink(missing_ok=True)
+            words = ("--timeout", "12", "-o", "json", "snapshot", "save", str(file), *options)
+            done = attempt(command, node, "-m", "raftctl", *words)
+            assert done.returncode == 0, done.stderr
+            saved = json.loads(done.stdout)
+            assert saved.get("stale", False) == ("may be stale" in done.stderr)
+            return saved
+
+        put = json.loads(raftctl(daemon, cluster["node2"], "-o json kv put a 1"))
+        saved = wait_until(lambda: not (each := save()).get("stale") and each, "a current backup")
+        assert saved["last_included_index"] >= put["revision"]
+        assert save("--newest").get("stale", True)
+        cluster["node2"].kill()
+        assert save().get("stale", True)
+        if daemon == CURRENT:
+            assert "may lack acknowledged writes" in node.log

@@ -1,0 +1,34 @@
+"""Findings in a cluster of two releases, with the raftctl of each."""
+
+import json
+import subprocess
+
+from tests.compatibility.upgrade import history
+from tests.compatibility.upgrade.releases import CURRENT, SECOND, install, python
+from tests.compatibility.upgrade.scenarios import cluster_of
+from tests.support.waiting import wait_until
+
+
+def raftctl(release, node, *words):
+    command = python(release, node, "-m", "raftctl", "-o", "json", *words)
+    return subprocess.run(**command, capture_output=True, check=False).stdout
+
+
+def codes(node):
+    return {each["code"] for each in json.loads(raftctl(CURRENT, node, "doctor"))["findings"]}
+
+
+def test_old_nodes_answer_and_old_jobs_are_judged():
+    history.require(SECOND)
+    with cluster_of(CURRENT, 3) as cluster:
+        new, old, third = cluster
+        install(SECOND, old)
+        cluster.start().wait_until_writable(old)
+        raftctl(SECOND, old, "once", "report", "--every", "20h", "--", "false")
+        wait_until(lambda: codes(new) >= {"versions-mixed", "job-failed"}, "both are found")
+        wait_until(
+            lambda: json.loads(raftctl(SECOND, new, "status", "--check"))["state"] == "ok",
+            "the old raftctl finds no fault",
+        )
+        third.kill()
+        wait_until(lambda: codes(old) == {"member-down"}, "an old node's status is used")

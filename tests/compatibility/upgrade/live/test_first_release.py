@@ -1,0 +1,60 @@
+"""From the first release, all nodes are upgraded at once. A mixed cluster refuses."""
+
+from random import Random
+
+from tests.compatibility.upgrade.live.checks import wait_until_equal
+from tests.compatibility.upgrade.live.steps import encrypted
+from tests.compatibility.upgrade.releases import CURRENT, FIRST, install, raftctl
+from tests.compatibility.upgrade.scenarios import (
+    add_member,
+    cluster_of,
+    keys_of,
+    wait_for_check,
+    wait_for_level,
+    write,
+)
+from tests.support.waiting import wait_until
+
+REFUSAL = "stop all nodes, install the same version on all"
+
+
+def upgrade(*nodes):
+    for node in nodes:
+        node.kill()
+        install(CURRENT, node)
+        node.start()
+
+
+def test_a_mixed_cluster_refuses_and_loses_nothing():
+    with encrypted(FIRST) as cluster:
+        first, second, third = cluster
+        wait_for_level(FIRST, first)
+        write(FIRST, first, Random(1))
+        wait_for_check(FIRST, first)
+        upgrade(first)
+        first.wait_for_log(REFUSAL)
+        second.wait_for_log("version 2 of the peer protocol")
+        cluster.wait_for_leader([second, third])
+        write(FIRST, second, Random(2))
+        raftctl(FIRST, second, "snapshot take")
+        keys = keys_of(third)
+        upgrade(second)
+        cluster.wait_for_leader([first, second])
+        assert keys_of(first) == keys
+        cluster.wait_until_writable(first, "new")
+        wait_until(lambda: REFUSAL in str(first.status()), "the status says why")
+        assert "not a command this version knows" not in third.log
+        upgrade(third)
+        wait_until_equal(cluster)
+        assert keys_of(third) == keys_of(first) != keys
+
+
+def test_a_new_member_refuses_until_the_others_are_upgraded():
+    with cluster_of(FIRST, 3).start() as cluster:
+        write(FIRST, cluster["node1"], Random(3))
+        keys = keys_of(cluster["node1"])
+        new = add_member(cluster, "node4", CURRENT)
+        new.wait_for_log(REFUSAL)
+        upgrade(*cluster.others(new))
+        wait_until_equal(cluster)
+        assert keys_of(new) == keys

@@ -1,0 +1,98 @@
+"""While one member runs 0.2.0 or later, the upgraded nodes can go back to that release."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility.upgrade import site
+from tests.compatibility.upgrade.agents import Agents
+from tests.compatibility.upgrade.live.checks import wait_until_equal
+from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    LEVELS,
+    NOT_NOW,
+    THIRD,
+    attempt,
+    install,
+    raftctl,
+    run_python,
+)
+from tests.compatibility.upgrade.scenarios import cluster_of
+from tests.support.daemons.cluster import free_port
+from tests.support.daemons.node import Node
+from tests.support.waiting import wait_until
+from tests.system.joining import renewal
+from tests.system.loopback import needs_namespaces
+
+HERE = Path(__file__).parent
+SENT_AT_LEAST = {
+    *("AppendEntriesRequest", "AppendEntriesResponse", "RequestVoteRequest", "ForwardRequest"),
+    *("KeepAliveRequest", "KeepAliveResponse", "ReadIndexRequest", "ReportRequest"),
+    *("ReportResponse", "FetchResponse", "JoinResponse"),
+}
+
+
+def restart_with_tap(cluster, node):
+    node.stop()
+    install(CURRENT, node)
+    node.environment["PYTHONPATH"] += f":{HERE / 'tap'}"
+    cluster.start()
+
+
+@needs_namespaces
+@pytest.mark.parametrize("earlier", [THIRD, FOURTH, FIFTH])
+def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
+    with cluster_of(earlier, 3) as cluster:
+        site.form(earlier, cluster)
+        site.admit_client(earlier, cluster)
+        first, second, third = cluster
+        agents = cluster.belongings.enter_context(Agents(cluster))
+        agents.start_all(earlier)
+        for node in (first, second):
+            restart_with_tap(cluster, node)
+        lead_and_serve(earlier, cluster, third)
+        lead_and_serve(earlier, cluster, first)
+        raftctl(earlier, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
+        add_and_remove_an_old_host(earlier, cluster)
+        with renewal(cluster):
+            raftctl(CURRENT, second, "members renew", repeat_on=NOT_NOW)
+        raftctl(CURRENT, second, "snapshot take")
+        raftctl(CURRENT, first, "snapshot save backup")
+        wait_until_equal(cluster, LEVELS[earlier])
+
+        for node in (first, second):
+            restart(cluster, node, earlier)
+            assert "cannot use" not in node.log_of_this_life
+        sent = " ".join(run_python(earlier, node, HERE / "reader.py") for node in (first, second))
+        assert set(sent.split()) >= SENT_AT_LEAST
+        raftctl(earlier, first, "snapshot inspect backup")
+        lead_and_serve(earlier, cluster, second)
+        wait_until_equal(cluster, LEVELS[earlier])
+        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
+        assert agents.changes == ["start node1"]
+        alarms = ("damaged", "corrupt", "differ", "diverged")
+        assert not any(word in node.log for node in cluster for word in alarms)
+
+
+def add_and_remove_an_old_host(earlier, cluster):
+    first, address = cluster["node1"], f"127.0.0.1:{free_port()}"
+
+    def get_token():
+        """If an interrupted attempt has added the member, only `members token` succeeds."""
+        for words in (f"members add --learner node4 {address}", "members token node4"):
+            done = attempt(CURRENT, first, "-m", "raftctl", "-o", "json", *words.split())
+            if done.returncode == 0:
+                return json.loads(done.stdout).get("token")
+        return None
+
+    token = wait_until(get_token, "node4 is added")
+    late = cluster.nodes["node4"] = Node(cluster.directory / "node4", {"name": "node4"})
+    site.set_up(earlier, late, "join", text=token)
+    install(earlier, late)
+    cluster.start().wait_until_writable(late)
+    raftctl(CURRENT, first, "members remove node4", repeat_on=NOT_NOW)
+    cluster.nodes.pop("node4").kill()

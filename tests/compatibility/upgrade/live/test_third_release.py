@@ -1,0 +1,94 @@
+"""From 0.2.0, with what it introduced: tokens, clients with rights, etcd's leases and holds."""
+
+import shutil
+
+import pytest
+
+from tests.compatibility.upgrade import site
+from tests.compatibility.upgrade.agents import Agents
+from tests.compatibility.upgrade.elections import despite_elections
+from tests.compatibility.upgrade.live.checks import wait_until_equal
+from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, THIRD, raftctl, run_python
+from tests.compatibility.upgrade.scenarios import cluster_of, keys_of
+from tests.compatibility.upgrade.stored import unpack
+from tests.raftd.etcd.clients import url_of
+from tests.support.waiting import wait_until
+from tests.system.loopback import needs_namespaces, own_loopback
+
+
+@needs_namespaces
+def test_old_agents_and_a_hold_outlive_the_upgrade():
+    with cluster_of(THIRD, 3) as cluster:
+        site.form(THIRD, cluster)
+        site.admit_client(THIRD, cluster)
+        first, second, third = cluster
+        agents = cluster.belongings.enter_context(Agents(cluster))
+        agents.start_all(THIRD)
+        raftctl(THIRD, second, "units hold app")
+        for node in cluster:
+            restart(cluster, node, CURRENT)
+        wait_until_equal(cluster)
+        lead_and_serve(THIRD, cluster, third)
+
+        agents.start(CURRENT, first)  # it takes the hold over
+        raftctl(CURRENT, second, "units resume app")
+        agents.wait_for(THIRD, node1="runs", node2="waits", node3="waits")
+        assert agents.changes == ["start node1"]
+
+        raftctl(CURRENT, first, "units move app node2")  # from a new agent to an old one
+        agents.wait_for(CURRENT, node1="waits", node2="runs", node3="waits")
+        raftctl(CURRENT, first, "units hold app")
+        raftctl(CURRENT, first, "units resume app")
+        agents.wait_for(THIRD, node1="waits", node2="runs", node3="waits")
+        raftctl(THIRD, third, "units move app node1")
+        agents.wait_for(CURRENT, node1="runs", node2="waits", node3="waits")
+        raftctl(CURRENT, third, "units move app node3")
+        agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
+        agents.start(CURRENT, third)  # it takes the running service over
+        raftctl(THIRD, first, "units hold app")
+        agents.wait_for(THIRD, node3="is held")
+        assert agents.changes == [
+            *("start node1", "stop node1", "start node2", "stop node2"),
+            *("start node1", "stop node1", "start node3"),
+        ]
+
+
+def end_sessions(node):
+    """Those of the agents that have lost power would last another minute."""
+    with node.client() as client:
+        for key, (state, _) in client.items("raftd/units/").items():
+            if not state.endswith("its agent is silent"):
+                client.call("Leases.Revoke", lease=int(key.rpartition("/")[2], 16))
+
+
+@needs_namespaces
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH])
+def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
+    expected = unpack(f"{release}-joined", tmp_path)
+    with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
+        first, second, _ = cluster
+        for node in cluster:
+            shutil.move(tmp_path / node.name, node.data)
+            paths = {name: node.settings[name] for name in ("data_dir", "socket")}
+            node.settings, node.wrapper = expected["settings"][node.name] | paths, wrapper
+        wait_until_equal(cluster.start())
+        own = b"raftd/".hex()  # nodes and agents change these
+        for node in cluster:
+            kept = [row for row in keys_of(node) if not row[0].startswith(own)]
+            assert kept == [row for row in expected["keys"] if not row[0].startswith(own)]
+        check = (
+            "import sys, tests.compatibility.upgrade.site as site; site.check_client(*sys.argv[1:])"
+        )
+        run_python(CURRENT, second, "-c", check, tmp_path, url_of(second))
+
+        despite_elections(end_sessions, first)
+        shutil.unpack_archive(tmp_path / "etc.tar", first.directory / "etc")
+        agents = cluster.belongings.enter_context(Agents(cluster))
+        for node in (second, first):
+            node.wrapper = ()
+            agents.start(CURRENT, node)
+        agents.wait_for(CURRENT, node1="is held, and stopped", node2="waits")
+        assert agents.changes == []
+        raftctl(CURRENT, second, "units resume app")
+        assert wait_until(lambda: agents.changes, "the service starts") == ["start node1"]

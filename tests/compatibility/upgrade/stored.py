@@ -1,0 +1,56 @@
+"""Unpacks fixtures, runs their nodes in virtual time, and reads the keys in a state."""
+
+import json
+import subprocess
+from contextlib import asynccontextmanager, closing
+
+import trio
+
+from raftd.daemon.formats import prepare
+from raftd.node.core import NodeSettings
+from raftd.raft.state import Settings
+from raftd.state_machine import database, features
+from tests.compatibility.upgrade.make_fixtures import FIXTURES
+from tests.compatibility.upgrade.scenarios import row
+from tests.raftd.node.cluster import Cluster, Weather, until
+
+
+def unpack(name, directory):
+    """Returns what is expected of it."""
+    archive = FIXTURES / f"{name}.tar.xz"
+    subprocess.run(["tar", "--no-same-owner", "-xmf", archive, "-C", directory], check=True)
+    return json.loads((directory / "expected.json").read_text())
+
+
+@asynccontextmanager
+async def upgraded(directory, names, level=features.SUPPORTED):
+    """Run the nodes until they have applied the same log."""
+    for name in names:
+        prepare(directory / name, name)
+    settings = NodeSettings(Settings(), check_interval=0.3, feature_level=level)
+    async with trio.open_nursery() as nursery:
+        cluster = Cluster(directory, nursery, names, settings, 2 << 20, Weather())
+        # The first node comes last. So one with a snapshot leads, and has to send it.
+        await cluster.start(*names[-2:])
+        await cluster.leader()
+        for name in names[:-2]:
+            await cluster.start(name)
+        leader, hosts = await cluster.leader(), cluster.hosts.values()
+        await trio.sleep(4)
+        log = leader.node.core.state.log
+        await until(lambda: all(host.node.applied_index == log.last_index for host in hosts))
+        yield cluster
+        nursery.cancel_scope.cancel()
+
+
+def keys_in(file):
+    """The keys in a state, a snapshot or a backup."""
+    query = "SELECT items.key, value, id >> 16 FROM items JOIN events ON id = event ORDER BY 1"
+    with closing(database.connect(file, mode="ro")) as connection:
+        return [row(*each) for each in connection.execute(query)]
+
+
+def content(directory):
+    """All files but the lock, which has a process id, and SQLite's shared memory."""
+    files = filter(lambda path: path.is_file(), directory.rglob("*"))
+    return {file: file.read_bytes() for file in files if file.name not in {"lock", "kv.db-shm"}}

@@ -1,0 +1,176 @@
+"""Data directories and backups that the earlier releases wrote: scenarios.py says how."""
+
+import errno
+import itertools
+import os
+import shutil
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from raftd.cli import cli
+from raftd.daemon.formats import prepare
+from raftd.node.applying import restoring
+from raftd.offline.migration import KEPT, KEYS
+from raftd.state_machine import features
+from raftd.state_machine.kv import commands, queries
+from raftd.state_machine.replay import replay
+from raftd.state_machine.sqlite import SqliteState
+from raftd.state_machine.state_hash import context_of
+from raftd.storage.disk import Disk, DiskFull, StorageFailed
+from tests.compatibility.upgrade.releases import FIFTH, FIRST, FOURTH, SECOND, THIRD
+from tests.compatibility.upgrade.scenarios import SCENARIOS
+from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
+
+NEEDS_TLS = {name for name in SCENARIOS if name.endswith("-joined")}
+"""live/test_third_release.py runs these nodes."""
+
+
+def case(name, *more):
+    """One scenario of each release is not long."""
+    return pytest.param(name, *more, marks=[] if name.endswith("-young") else [pytest.mark.long])
+
+
+def raftd(*words):
+    result = CliRunner().invoke(cli, list(map(str, words)))
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+@pytest.mark.parametrize(
+    ("name", "level"),
+    [
+        *(case(name, features.SUPPORTED) for name in SCENARIOS if name not in NEEDS_TLS),
+        (f"{FIRST}-uneven", features.CHECKS),
+        (f"{THIRD}-uneven", features.RELEASE_0_2),
+        (f"{FOURTH}-serving", features.RELEASE_0_3),
+    ],
+)
+async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name, level):
+    expected = unpack(name, tmp_path)
+    async with upgraded(tmp_path, expected["members"], level) as cluster:
+        hosts = cluster.hosts.values()
+        for host in hosts:
+            assert keys_in(host.directory / "state" / "kv.db") == expected["keys"]
+            assert list(host.node.core.state.configuration.voters) == expected["members"]
+            assert (host.node.feature_level, host.node.report().problem) == (level, None)
+        assert len({(context_of(h.store).hash, h.store.hash_later()()) for h in hosts}) == 1
+        assert (await cluster["node1"].put("last", "again")).existed
+
+
+async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, tmp_path):
+    """A key was deleted after the last put, and no event says so."""
+    last_put = max(revision for *_, revision in unpack(f"{FIRST}-young", tmp_path)["keys"])
+    async with upgraded(tmp_path, ["node1"]) as cluster:
+        host = cluster["node1"]
+        answer = host.store.read(commands.encode(queries.Following(b"", True, last_put)))
+        assert isinstance(queries.decode_answer(answer), queries.Trimmed)
+        entry, _ = await host.node.log_entry(last_put)
+        assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
+
+
+@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH, FIFTH])
+def test_a_backup_is_restored(tmp_path, release):
+    expected = unpack(f"{release}-uneven", tmp_path)
+    config = tmp_path / "new.toml"
+    members = '[members]\nnew = "tcp://127.0.0.1:1"\n'
+    config.write_text(f'data_dir = "{tmp_path}/new"\nallow_plaintext = true\n{members}')
+    raftd("restore", tmp_path / "backup", "--config", config, "--members", "new=tcp://127.0.0.1:1")
+    (snapshot,) = (tmp_path / "new" / "snapshots").glob("*.snap")
+    leased = b"leased".hex()  # a restore ends all leases
+    assert keys_in(snapshot) == [row for row in expected["backup"] if row[0] != leased]
+
+
+@pytest.mark.parametrize("name", [case(name) for name in SCENARIOS])
+def test_the_tools_for_stopped_nodes_read_it_and_change_nothing(tmp_path, name):
+    expected = unpack(name, tmp_path)
+    directory = tmp_path / expected["members"][-1]
+    before = content(directory)
+    assert "the node can start" in raftd("inspect", directory)
+    assert "know" not in raftd("inspect", directory, "--entries", f"1-{2**60}")
+    assert "nothing to repair" in raftd("repair", directory)
+    raftd("recover", directory, "--to", tmp_path / "recovered")
+    assert keys_in(tmp_path / "recovered") == expected["keys"]
+    assert content(directory) == before
+
+
+def keys_after_start(directory):
+    """Start as the daemon does, and apply the whole log."""
+    prepare(directory, "node1")
+    disk = Disk.open(directory, name="node1", cluster_id=bytes(16), initial=None)
+    with closing(disk), closing(SqliteState(directory / "state")) as state:
+        if state.last_applied < disk.snapshot.last_included_index:
+            restoring.restore(state, disk.snapshot_file, disk.snapshot.last_included_index)
+        replay(state, disk.read, disk.last_index)
+        return keys_in(directory / "state" / "kv.db")
+
+
+@pytest.mark.parametrize("has_state", [True, False])
+def test_skipped_commands_stay_skipped_and_their_keys_are_kept(tmp_path, caplog, has_state):
+    expected, directory = unpack(f"{SECOND}-skipped", tmp_path), tmp_path / "node1"
+    if not has_state:
+        shutil.rmtree(directory / "state")
+    assert keys_after_start(directory) == expected["keys"]
+    shutil.rmtree(directory / "state")
+    assert keys_after_start(directory) == expected["keys"]
+    assert caplog.text.count(f"raftd restore {directory / KEPT / KEYS}") == 1
+    assert keys_in(directory / KEPT / KEYS) == expected["skipped"]
+    assert "put last" in raftd("inspect", directory / KEPT, "--entries", "1-30")
+
+
+LONG = (f"{FIRST}-restored", f"{FIRST}-returned", f"{SECOND}-skipped", f"{SECOND}-refused")
+MIGRATED = [f"{FIRST}-young", *(pytest.param(name, marks=pytest.mark.long) for name in LONG)]
+
+
+def before_each(patch, action, *functions):
+    def wrap(function):
+        def wrapped(*args, **keywords):
+            action()
+            return function(*args, **keywords)
+
+        return wrapped
+
+    for name in functions:
+        patch.setattr(os, name, wrap(getattr(os, name)))
+    patch.setattr(SqliteState, "apply", wrap(SqliteState.apply))
+
+
+@pytest.mark.parametrize("name", MIGRATED)
+def test_a_migration_survives_a_crash_at_any_step(tmp_path, monkeypatch, name):
+    expected, directory = unpack(name, tmp_path), tmp_path / "node1"
+    crashes = []
+
+    def crash():
+        crashes.append(shutil.copytree(directory, tmp_path / str(len(crashes))))
+
+    with monkeypatch.context() as patch:
+        before_each(patch, crash, "fsync", "rename")
+        prepare(directory, "node1")
+    assert len(crashes) > 5
+    for crashed in crashes:
+        assert keys_after_start(crashed) == expected["keys"], crashed
+        if "skipped" in expected:
+            assert keys_in(crashed / KEPT / KEYS) == expected["skipped"]
+
+
+@pytest.mark.parametrize("name", MIGRATED)
+def test_a_migration_survives_a_full_disk_at_any_step(tmp_path, monkeypatch, name):
+    expected = unpack(name, tmp_path)
+    for step in itertools.count():
+        directory = shutil.copytree(tmp_path / "node1", tmp_path / str(step))
+        left = iter(range(step))
+
+        def use_space(left=left):
+            if next(left, None) is None:
+                raise OSError(errno.ENOSPC, "No space left on device")
+
+        with monkeypatch.context() as patch:
+            before_each(patch, use_space, "fsync", "rename")
+            try:
+                prepare(directory, "node1")
+                break
+            except (DiskFull, StorageFailed):
+                pass
+        assert keys_after_start(directory) == expected["keys"], step
+    assert step > 5

@@ -1,0 +1,1 @@
+"""The Debian package on booted hosts. These tests need root."""

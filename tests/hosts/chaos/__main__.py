@@ -1,0 +1,158 @@
+"""Elected sets on three booted hosts, under a seeded sequence of actions. As root:
+
+    RAFTD_PACKAGE=dist/raftd_….deb python -m tests.hosts.chaos --minutes 10
+
+The seed chooses the actions and their pauses. Which host holds a set also depends on timing.
+The status is 1 if a property of tests/hosts/chaos/properties.py does not hold.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+import random
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from operator import methodcaller
+from pathlib import Path
+
+from tests.hosts.chaos import shapes
+from tests.hosts.chaos.actions import ACTIONS
+from tests.hosts.chaos.failover import check_healing
+from tests.hosts.chaos.lab import Lab
+from tests.hosts.chaos.properties import Violation
+from tests.hosts.chaos.rounds import play
+from tests.hosts.package import debian
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.long_run import say
+from tests.hosts.package.machine import Failed
+
+JOURNALS = Path("build/chaos")
+_ORDER = {"needrestart-on-all": -1, "power-cut-of-all": 1}
+"""Only the first action of a round can check that nothing moves. A power cut leaves no host."""
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        "python -m tests.hosts.chaos",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--minutes", type=float, default=10, help="no round begins later (10)")
+    parser.add_argument("--suite", choices=debian.SUITES, default=debian.SUITES[0])
+    parser.add_argument("--round", type=int, default=1, help="skip the rounds before this one")
+    for name, known in (("shapes", shapes.SHAPES), ("actions", ACTIONS)):
+        listed = f"only some of: {', '.join(known)}"
+        parser.add_argument(
+            f"--{name}", nargs="+", choices=known, default=[*known], metavar="NAME", help=listed
+        )
+    return parser.parse_args()
+
+
+def rounds(seed: int, names: Sequence[str]) -> Iterator[list[str]]:
+    """One to three actions for each round. None is repeated before all have had their turn."""
+    chance = random.Random(seed)
+    decks = (chance.sample(names, len(names)) for _ in itertools.count())
+    cards = itertools.chain.from_iterable(decks)
+    while True:
+        hand = itertools.islice(cards, chance.choice((1, 2, 2, 3)))
+        yield sorted(hand, key=lambda name: _ORDER.get(name, 0))
+
+
+def start_agents(lab: Lab) -> None:
+    agents = [each.agent for each in lab.shapes]
+    keeper = [shapes.KEEPER] if any(each.is_fenced for each in lab.shapes) else []
+    nodes = list(lab.hosts)
+
+    def start_some(node: str) -> None:
+        """Each host begins with a third of the sets."""
+        if first := keeper + agents[nodes.index(node) :: 3]:
+            lab.type(node, f"systemctl start {' '.join(first)}")
+
+    def enable_all(node: str) -> None:
+        lab.type(node, f"systemctl enable --now {' '.join(keeper + agents)}")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(start_some, nodes))
+        list(pool.map(enable_all, nodes))
+    check_healing(lab)
+    lab.longest_recovery_s = 0
+
+
+def run(lab: Lab, options: argparse.Namespace) -> str:
+    """Returns a summary. Raises Violation."""
+    lab.hosts.add_client()
+    lab.clients.create()
+    lab.hosts.form_cluster("--tokens")
+    for script in (each.setup for each in lab.shapes if each.setup):
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(methodcaller("sh", script), lab.hosts.values()))
+    lab.step("the cluster runs")
+    with lab.observed():
+        start_agents(lab)
+        start, count = time.monotonic(), 0
+        numbered = enumerate(rounds(options.seed, options.actions), 1)
+        for number, names in itertools.islice(numbered, options.round - 1, None):
+            holders = (f"{name} on {'+'.join(on)}" for name, on in lab.observer.parts.items())
+            lab.note(f"round {number}: {', '.join(names)} ({', '.join(holders)})")
+            play(lab, random.Random(f"{options.seed} {number}"), names)
+            count += len(names)
+            if (minutes := (time.monotonic() - start) / 60) >= options.minutes:
+                break
+    return (
+        f"{count} actions in {minutes:.1f} minutes; the slowest recovery took"
+        f" {lab.longest_recovery_s:.0f} s; the status was checked {lab.outages_reported} times"
+        f" during outages; {lab.resets} resets by the watchdog; {lab.takeovers} takeovers by the"
+        f" NEXT host; {lab.healings} takeovers by a broken standby"
+    )
+
+
+def report(lab: Lab, options: argparse.Namespace, error: Exception) -> None:
+    directory = JOURNALS / f"{options.suite}-{options.seed}"
+    directory.mkdir(parents=True, exist_ok=True)
+    steps = "\n".join(lab.steps)
+    (directory / "steps").write_text(f"{steps}\n{time.strftime('%H:%M:%S')} {error}\n")
+    for node, host in lab.hosts.items():
+        script = "raftctl units; raftctl doctor; systemctl list-jobs; systemctl --failed"
+        state = host.run("sh", "-c", script, check=False)
+        (directory / f"{node}.state").write_text(state.stdout + state.stderr)
+    for node, host in lab.hosts.items():
+        (directory / f"{node}.journal").write_text(host.whole_journal())
+    print(f"\nThe steps:\n{steps}\n\nVIOLATION: {error}\nThe journals are in {directory}.")
+    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}")
+
+
+def main() -> int | str:
+    options = parse()
+    if (reason := debian.why_not()) is not None:
+        return reason
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # leave no hosts behind
+    say(f"seed {options.seed}, {options.suite}")
+    with tempfile.TemporaryDirectory() as name:
+        shared = Path(name)
+        package = Path(shutil.copy(os.environ[debian.PACKAGE], shared / "raftd.deb"))
+        with debian.installed(shapes.system(options.suite), package) as tree:
+            chosen = [shapes.SHAPES[name] for name in options.shapes]
+            if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
+                say("this package has no fencing")
+                chosen = [each for each in chosen if not each.is_fenced]
+            shapes.install(tree, chosen)
+            with Hosts.boot(tree, shared, shared) as hosts:
+                lab = Lab(hosts, chosen)
+                try:
+                    say(f"seed {options.seed}: no violation; {run(lab, options)}")
+                except (Violation, Failed) as error:
+                    report(lab, options, error)
+                    return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,108 @@
+"""What must hold, in a `Situation` that the actions have made. No IO.
+
+1. Two hosts never have parts of one set, except a mount that is in use, in a set without fencing.
+2. If a quorum and a host that can run the set exist, clients get an answer within RECOVERY_S of the
+   last action. This does not hold while the set is held, its holder cannot stop it, or its holder's
+   set differs.
+3. When clients have had no answer for SILENCE_S, `raftctl status --check` is not OK on any host.
+4. The watchdog never resets a host that can stop its fenced set in time.
+5. Self-healing: within RECOVERY_S of the repair, the status is OK on all hosts, although nobody
+   restarts an agent or runs raftctl. Only lab.py's LINGERING findings may remain, and a broken
+   standby on which the set has really failed. That standby takes over within HEALING_S when no
+   other host can serve.
+6. OK means that failover would work: if the status is OK and a holder loses power, the host that
+   `raftctl units` showed as NEXT takes over. A fault that only a start can reveal is exempt.
+7. needrestart and `systemctl enable` move no set. An enabled set is reported within NOTICE_S.
+
+For 2 and 3, a frozen service counts only if it has a check.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from tests.hosts.chaos.observer import Parts
+from tests.hosts.chaos.shapes import Shape
+from tests.hosts.package.hosts import ADDRESSES
+
+RECOVERY_S = 90
+"""An agent waits up to a minute before it tries a set again that has failed on its host."""
+HEALING_S = 360
+"""A broken standby waits up to five minutes before it offers to replace an unhealthy holder."""
+SILENCE_S = 30
+NOTICE_S = 20
+
+Places = set[tuple[str, str]]
+"""Pairs of a host and the name of a shape."""
+
+
+class Violation(Exception):
+    """A property does not hold."""
+
+
+@dataclass
+class Situation:
+    """What has been done to the hosts, and is not yet repaired."""
+
+    off: set[str] = field(default_factory=set)
+    """Hosts that are off, or on their way down or up."""
+    impaired: set[str] = field(default_factory=set)
+    """Hosts that run, but count neither for a quorum nor as a place for a set."""
+    cut: set[frozenset[str]] = field(default_factory=set)
+    """Pairs of hosts between which messages are lost."""
+    held: set[str] = field(default_factory=set)
+    drained: set[str] = field(default_factory=set)
+    unfit: Places = field(default_factory=set)
+    crashing: Places = field(default_factory=set)
+    """The unfit places with a crash loop, which only a start can reveal."""
+    differs: Places = field(default_factory=set)
+    frozen: Places = field(default_factory=set)
+    mount_in_use: Places = field(default_factory=set)
+    frozen_agents: Places = field(default_factory=set)
+    frozen_keepers: set[str] = field(default_factory=set)
+    stays: dict[str, str] = field(default_factory=dict)
+    """For each set that must not move, its host."""
+
+    def forbidden_move(self, shape: Shape, parts: Parts) -> str | None:
+        """Return the host to which the set has moved, if it had to stay."""
+        return next((node for node in parts if node != self.stays.get(shape.name, node)), None)
+
+    def are_two_holders(self, shape: Shape, parts: Parts) -> bool:
+        def only_cannot_unmount(node: str) -> bool:
+            return parts[node] == {shape.mount} and (node, shape.name) in self.mount_in_use
+
+        return sum(shape.is_fenced or not only_cannot_unmount(node) for node in parts) > 1
+
+    def may_reset(self, node: str, shape: Shape) -> bool:
+        if not shape.is_fenced:
+            return False
+        if node in self.frozen_keepers:
+            return True
+        cannot_stop = (node, shape.name) in self.mount_in_use | self.frozen_agents
+        return cannot_stop and node not in self._sure_of_a_quorum()
+
+    def must_serve(self, shape: Shape, parts: Parts) -> bool:
+        if shape.name in self.held or self.is_frozen_unseen(shape, parts):
+            return False
+        for node in parts:
+            if (node, shape.name) in self.differs:
+                return False
+            if (node, shape.name) in self.mount_in_use and node not in self.impaired:
+                return False
+        able = {node for node in self._sure_of_a_quorum() if (node, shape.name) not in self.unfit}
+        if any(name == shape.name for _, name in self.crashing):
+            able -= self.drained  # a crash loop moves only to an eligible standby
+        return bool(able)
+
+    def is_frozen_unseen(self, shape: Shape, parts: Parts) -> bool:
+        return not shape.has_check and any((node, shape.name) in self.frozen for node in parts)
+
+    def _sure_of_a_quorum(self) -> list[str]:
+        """The hosts that reach the leader, whichever host of a quorum that is."""
+        working = [node for node in ADDRESSES if node not in self.off | self.impaired]
+
+        def reaches(node: str) -> set[str]:
+            return {other for other in working if frozenset((node, other)) not in self.cut}
+
+        may_lead = {node for node in working if len(reaches(node)) > len(ADDRESSES) / 2}
+        return [node for node in working if may_lead and may_lead <= reaches(node)]

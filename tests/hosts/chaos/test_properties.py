@@ -1,0 +1,60 @@
+"""The chaos test excuses only what the manual does."""
+
+import pytest
+
+from tests.hosts.chaos.properties import Situation
+from tests.hosts.chaos.shapes import SHAPES
+
+MOUNT, FENCED = SHAPES["mount"], SHAPES["fenced"]
+NODE1 = {("node1", "mount")}
+ONE_LINK = {frozenset(("node1", "node2"))}
+
+
+@pytest.mark.parametrize(
+    ("situation", "must_serve"),
+    [
+        (Situation(off={"node1"}), True),
+        (Situation(off={"node1"}, impaired={"node2"}), False),
+        (Situation(cut=ONE_LINK), True),
+        (Situation(cut=ONE_LINK, off={"node3"}), False),
+        (Situation(cut=ONE_LINK, unfit={("node3", "mount")}), False),
+        (Situation(unfit=NODE1, crashing=NODE1, drained={"node2"}), True),
+        (Situation(unfit=NODE1, crashing=NODE1, drained={"node2"}, off={"node3"}), False),
+        (Situation(unfit=NODE1, drained={"node2"}, off={"node3"}), True),
+        (Situation(held={"mount"}), False),
+        (Situation(held={"plain"}), True),
+        (Situation(differs={("node1", "mount")}), False),
+        (Situation(differs={("node2", "mount")}), True),
+        (Situation(frozen={("node1", "mount")}), True),
+        (Situation(mount_in_use={("node1", "mount")}), False),
+        (Situation(mount_in_use={("node1", "mount")}, impaired={"node1"}), True),
+    ],
+)
+def test_when_a_set_must_serve(situation, must_serve):
+    assert situation.must_serve(MOUNT, {"node1": {MOUNT.mount}}) == must_serve
+
+
+def test_only_a_mount_in_use_may_stay_and_only_without_fencing():
+    def are_two(shape, left, situation):
+        return situation.are_two_holders(shape, {"node1": left, "node2": {shape.service}})
+
+    in_use = Situation(mount_in_use={("node1", "mount"), ("node1", "fenced")})
+    assert not are_two(MOUNT, {MOUNT.mount}, in_use)
+    assert are_two(MOUNT, {MOUNT.mount}, Situation())
+    assert are_two(MOUNT, {MOUNT.mount, MOUNT.service}, in_use)
+    assert are_two(FENCED, {FENCED.mount}, in_use)
+
+
+def test_a_host_that_keeps_its_lease_or_can_stop_is_not_reset():
+    in_use = {("node1", "fenced")}
+    assert Situation(mount_in_use=in_use, impaired={"node1"}).may_reset("node1", FENCED)
+    assert not Situation(mount_in_use=in_use).may_reset("node1", FENCED)
+    assert not Situation(impaired={"node1"}).may_reset("node1", FENCED)
+
+
+def test_a_set_may_move_unless_it_must_stay():
+    stays = Situation(stays={"mount": "node1"})
+    assert stays.forbidden_move(MOUNT, {"node2": {MOUNT.service}}) == "node2"
+    assert stays.forbidden_move(MOUNT, {"node1": {MOUNT.service}}) is None
+    assert stays.forbidden_move(MOUNT, {}) is None
+    assert stays.forbidden_move(FENCED, {"node2": {FENCED.service}}) is None

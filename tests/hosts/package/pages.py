@@ -1,0 +1,40 @@
+"""`follow`: types the commands of a page of the manual on the hosts that the page names."""
+
+import re
+
+from tests.hosts.package.hosts import ADDRESSES, tokens_in
+from tests.support.paths import REPOSITORY
+
+DOCS = REPOSITORY / "docs"
+NODES = [*ADDRESSES]
+WHERE = {
+    "each host": NODES,
+    "the first host": NODES[:1],
+    "the control host": NODES[:1],
+    "the other hosts": NODES[1:],
+    "the two servers": NODES[:2],
+    "the third host": NODES[2:],
+}
+
+
+def follow(text, hosts, variables=""):
+    """Returns what the last commands have printed. `variables` are those that the reader sets.
+    Tokens and SSH keys that a step prints are carried to the later ones."""
+    steps = re.findall(r"On\s([a-z\s]+):\n\n```sh\n(.*?)```", text, re.DOTALL)
+    assert len(steps) == text.count("```sh") > 0
+    for name, content in re.findall(r"Save this as `(.*?)`:\n\n```\w+\n(.*?)```", text, re.DOTALL):
+        hosts["node1"].write(f"/root/{name}", content)
+    tokens, key = {}, ""
+    for where, script in steps:
+        for node in WHERE[" ".join(where.split())]:
+            own = f"cd /root; NODE={node} ADDRESS={ADDRESSES[node]} KEY='{key}' {variables}"
+            said = hosts[node].run("sh", "-ec", f"{own}\n{script}", text=tokens.pop(node, ""))
+            tokens |= tokens_in(said.stdout)
+            key = "".join(re.findall(r"ssh-ed25519 .*", said.stdout)) or key
+    return said.stdout + said.stderr
+
+
+def recipe(heading):
+    sections = (DOCS / "recipes.md").read_text().split("\n## ")
+    (section,) = (each for each in sections if each.startswith(heading))
+    return section

@@ -1,0 +1,201 @@
+"""The recipes of docs/containers.md with Debian's Docker and Podman, on three booted hosts.
+
+The image's process ignores SIGTERM. An observer outside the hosts watches their control groups.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from tests.compatibility.upgrade.history import FOURTH
+from tests.hosts.package import debian, earlier
+from tests.hosts.package.elected import moves_from
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.pages import DOCS, follow
+from tests.hosts.package.test_sets import install
+
+pytestmark = pytest.mark.long
+
+# In a container, the engines can use neither overlays, nor a firewall, nor most controllers.
+PREPARE = r"""
+mkdir -p /image /etc/docker /etc/containers
+cp /bin/busybox /image
+echo 'trap "" TERM INT; while :; do /busybox sleep 1; done' >/image/work
+echo '{"storage-driver": "vfs", "iptables": false, "bridge": "none"}' >/etc/docker/daemon.json
+printf '[storage]\ndriver="vfs"\nrunroot="/run/containers"\ngraphroot="/var/lib/containers"\n' \
+    >/etc/containers/storage.conf
+printf '[containers]\npids_limit=0\ndefault_ulimits=[]\n' >/etc/containers/containers.conf
+systemctl reset-failed; systemctl restart docker
+tar -C /image -c . | $ENGINE import --change 'CMD ["/busybox", "sh", "/work"]' - localhost/work
+"""
+WORKS = "pgrep -fx '/busybox sh /work'"
+FREEZE = "pkill -{} -x 'dockerd|containerd|containerd-shim'"
+UNPROTECTED = "raftctl -o json status | grep -A4 service-unprotected"
+
+
+def tree_with_engines(system):
+    suite = system.name.partition("-")[0]
+    docker = ["docker.io"] if suite == "bookworm" else ["docker.io", "docker-cli"]
+    return debian.system(suite, "busybox-static", *docker, "docker-compose", "podman", "procps")
+
+
+@pytest.fixture
+def hosts(request, system, shared, tmp_path):
+    """The parameter is the commit of an earlier release, if the hosts should begin with that."""
+    release = getattr(request, "param", None)
+    package = earlier.package_of(release) if release else shared / "raftd.deb"
+    with (
+        debian.installed(tree_with_engines(system), package) as tree,
+        Hosts.boot(tree, shared, tmp_path) as hosts,
+    ):
+        hosts.form_cluster("--trust-network")
+        yield hosts
+
+
+def follow_recipe(hosts, heading):
+    for host in hosts.values():
+        host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
+    sections = (DOCS / "containers.md").read_text().split("\n## ")
+    (section,) = (each for each in sections if each.startswith(f"{heading}\n"))
+    follow(section, hosts, "IMAGE=localhost/work")
+    hosts["node1"].until(WORKS)
+
+
+@contextmanager
+def observed(hosts):
+    """Yield the hosts that have run a container, in order. Two at the same time are a failure."""
+    turns, overlaps, has_ended = [], [], threading.Event()
+
+    def observe():
+        while not has_ended.wait(0.02):
+            running = [node for node, host in hosts.items() if host.has_containers()]
+            if len(running) > 1:
+                overlaps.append(running)
+            elif running and running != turns[-1:]:
+                turns.extend(running)
+
+    observer = threading.Thread(target=observe)
+    observer.start()
+    try:
+        yield turns
+    finally:
+        has_ended.set()
+        observer.join()
+    assert not overlaps, f"it ran on {overlaps[0]} together, in {len(overlaps)} samples"
+
+
+def partition(hosts, holder, unit):
+    """Return the next holder, when its container runs and the former holder is a standby."""
+    hosts.cut(holder)
+    following = moves_from(holder, hosts[min(set(hosts) - {holder})])
+    hosts[following].until(WORKS)
+    hosts[holder].sh(f"! {WORKS}")
+    hosts.heal(holder)
+    status = f"systemctl show raftd-elect@{unit} -P StatusText"
+    hosts[holder].until(f"{status} | grep '^{following} runs'")
+    return following
+
+
+def reboot(host, unit):
+    host.run("systemctl", "reboot", check=False)
+    host.wait_for_reboot()
+    host.until(f"systemctl show raftd-elect@{unit} -P StatusText | grep '^node. runs'")
+    host.sh(f"docker ps; systemctl restart {unit}; ! {WORKS}")
+
+
+@pytest.mark.parametrize("heading", ["Docker", "Docker Compose", "Podman", "Podman with Quadlet"])
+def test_a_container_that_ignores_sigterm_never_runs_on_two_hosts(hosts, system, heading):
+    if "Quadlet" in heading and system.name.startswith("bookworm"):
+        pytest.skip("Debian 12 has no Quadlet")
+    unit = "shop" if "Compose" in heading else "web"
+    follow_recipe(hosts, heading)
+    with observed(hosts) as turns:
+        hosts["node1"].until("raftctl status --check")
+        second = partition(hosts, "node1", unit)
+        reboot(hosts["node1"], unit)
+        hosts["node1"].until("raftctl status --check")
+
+        # The agent is killed as well, so its successor has to kill the container.
+        hosts[second].sh(f"{FREEZE.format('STOP')}; systemd-run --on-active=11 {kill_agent(unit)}")
+        third = partition(hosts, second, unit)
+        hosts[second].sh(FREEZE.format("CONT"))
+
+        hosts[third].sh(f"raftctl units move {unit} {second}")
+        hosts[second].until(WORKS)
+        hosts[second].until("raftctl status --check")
+
+        # The container outlives a client that crashes.
+        hosts[second].sh(f"systemctl kill --kill-whom=main --signal=KILL {unit}")
+        last = moves_from(second, hosts[third])
+        hosts[last].until(WORKS)
+    assert turns == ["node1", second, third, second, last]
+
+
+def kill_agent(unit):
+    return f"--timer-property=AccuracySec=10ms systemctl kill --signal=KILL raftd-elect@{unit}"
+
+
+def test_a_restart_policy_is_reported_and_starts_no_container_on_a_standby(hosts):
+    follow_recipe(hosts, "Docker Compose")
+    holder = hosts["node1"]
+    holder.until(f"test $({WORKS} | wc -l) = 2")
+    holder.sh("docker update --restart=always $(docker ps -q)")
+    holder.until(f"{UNPROTECTED} | grep 'has the restart policy always'", 120)
+    with observed(hosts) as turns:
+        hosts.power_off("node1")
+        following = moves_from("node1", hosts["node2"])
+        hosts[following].until(WORKS)
+        hosts.power_on("node1")
+        holder.until("journalctl -b -u docker | grep 'failed to start container'")
+        holder.sh(f"! {WORKS}")
+        # Here, the engine tries to restart what the agent kills.
+        hosts[following].until(f"test $({WORKS} | wc -l) = 2")
+        hosts[following].sh("docker update --restart=always $(docker ps -q)")
+        last = partition(hosts, following, "shop")
+    assert turns[-2:] == [following, last]
+
+
+def test_an_unprotected_client_is_reported_and_its_stop_commands_are_spared(hosts):
+    host = hosts["node1"]
+    host.sh(f"ENGINE=docker\n{PREPARE}")
+    host.write("/opt/web", "#!/bin/sh\nexec docker run --name web --network=host localhost/work\n")
+    host.sh("chmod +x /opt/web")
+    stops = "ExecStop=sh -c 'until test -e /run/go; do env -i sleep 0.1 || exit; done'\n"
+    stops += "ExecStopPost=docker rm --force web\n"
+    install(host, {"web.service": f"[Service]\nExecStart=/opt/web\n{stops}"})
+    host.sh("systemctl start raftd-elect@web")
+    host.until(WORKS)
+    host.until(f"{UNPROTECTED} | grep 'web.service runs `docker run`'")
+
+    hosts.cut("node1")
+    host.until("! pgrep -x docker")
+    agent = host.show("raftd-elect@web", "MainPID")
+    host.sh("systemctl kill --signal=KILL raftd-elect@web")
+    host.until(f"systemctl show raftd-elect@web -P MainPID | grep -vxE '0|{agent}'")
+    host.sh("sleep 3")
+    assert host.show("web", "SubState") == "stop"
+    host.sh(f"{WORKS}; touch /run/go")
+    host.until(f"! {WORKS}")
+
+
+@pytest.mark.parametrize("hosts", [FOURTH], indirect=True)
+def test_an_agent_of_0_3_is_reported_until_it_is_replaced(hosts):
+    follow_recipe(hosts, "Docker")
+    container = hosts["node1"].sh(WORKS)
+    for node, host in hosts.items():
+        host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
+        host.until("raftctl status | grep 'any one node'")
+    with observed(hosts) as turns:
+        for node, host in hosts.items():
+            host.until(f"{UNPROTECTED} | grep 'the agent on {node}.* is older than 0.4'")
+            host.sh("systemctl kill --signal=KILL raftd-elect@web")
+        hosts["node1"].until("raftctl status --check")
+        assert hosts["node1"].sh(WORKS) == container
+        following = partition(hosts, "node1", "web")
+    assert turns == ["node1", following]
+    hosts["node1"].sh(
+        "! docker run --network=host --cgroup-parent=machine-web.slice localhost/work"
+    )

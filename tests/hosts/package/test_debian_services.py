@@ -1,0 +1,162 @@
+"""Debian's own services, as they are packaged, under raftd-elect@: never on two hosts."""
+
+from __future__ import annotations
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from tests.hosts.package import debian
+from tests.hosts.package.hosts import Hosts
+
+pytestmark = pytest.mark.long
+
+SERVICES = {
+    # unit: its main process, and a command that succeeds where it works
+    "nginx": ("nginx", "curl -sf -m 5 http://192.0.2.10/"),
+    "haproxy": ("haproxy", "curl -sf -m 5 http://localhost:8080/"),
+    "postgresql": ("postgres", "pg_isready"),
+    "redis-server": ("redis-server", "redis-cli ping"),
+    "postfix": ("master", "curl -s -m 5 -X NOOP smtp://localhost/ | grep ^250"),
+    "cron": ("cron", "pgrep -x cron"),
+}
+UNITS = " ".join(SERVICES)
+AGENTS = " ".join(f"raftd-elect@{each}" for each in SERVICES)
+ADDRESS = "raftd-address@192.0.2.10-24.service"
+HAPROXY = r"printf '\nfrontend test\n bind :8080\n monitor-uri /\n' >>/etc/haproxy/haproxy.cfg"
+PREPARE = rf"""
+systemctl disable --now {UNITS}
+systemctl stop 'postgresql@*' 'postfix@*'
+{HAPROXY}
+mkdir -p /etc/systemd/system/nginx.service.d /etc/raftd/units
+printf '[Unit]\nBindsTo={ADDRESS}\nAfter={ADDRESS}\n' >/etc/systemd/system/nginx.service.d/ip.conf
+printf '[check]\nhttp = "http://localhost/"\ntimeout = "4s"\n' >/etc/raftd/units/nginx.toml
+echo '@reboot root sleep infinity' >/etc/cron.d/outlives-cron
+rm -f /run/crond.reboot
+systemctl daemon-reload
+"""
+ARCHIVES = (
+    "nginx*.deb haproxy_* postgresql-[0-9]* postgresql-common_* redis-server_* postfix_* cron_*"
+)
+
+
+@pytest.fixture(scope="module")
+def with_services(system, shared):
+    tree = debian.system(system.name.partition("-")[0], *SERVICES, "curl", "iproute2", "procps")
+    with debian.installed(tree, shared / "raftd.deb") as copy:
+        yield copy
+
+
+@pytest.fixture
+def hosts(with_services, shared, tmp_path):
+    with Hosts.boot(with_services, shared, tmp_path) as hosts:
+        yield hosts
+
+
+def everywhere(hosts, script):
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda host: host.sh(script), hosts.values()))
+
+
+def has_processes(host, unit):
+    """Instances are in a slice of their own."""
+    groups = (f"{unit}.service", "system-{}.slice".format(unit.replace("-", r"\x2d")))
+    return any(map(host.has_processes, groups))
+
+
+@contextmanager
+def never_twice(hosts, *units):
+    seen, twice, done = set(), set(), threading.Event()
+
+    def watch():
+        while not done.wait(0.05):
+            for unit in units:
+                nodes = [node for node in hosts if has_processes(hosts[node], unit)]
+                seen.update((unit, node) for node in nodes)
+                if len(nodes) > 1 and has_processes(hosts[nodes[0]], unit):  # not just moved
+                    twice.add((unit, *nodes))
+
+    with ThreadPoolExecutor() as pool:
+        watcher = pool.submit(watch)
+        try:
+            yield
+        finally:
+            done.set()
+        watcher.result()
+    assert not twice
+    assert all(sum(each == unit for each, _ in seen) > 1 for unit in units), "it saw them move"
+
+
+def holder(hosts, unit, *, other_than="none"):
+    """Wait until the service works on the host that is said to run it."""
+    asked = hosts["node2" if other_than == "node1" else "node1"]
+    line = f"^{unit}(.service)? +node. +runs  "
+    script = f"raftctl units | grep -E '{line}' | grep -v '{other_than}  runs'"
+    node = asked.until(f"{script} || ! sleep 0.5", 120).split()[1]
+    if unit in SERVICES:
+        hosts[node].until(SERVICES[unit][1])
+    return node
+
+
+def test_six_services_through_crash_move_partition_and_reinstallation(three_hosts):
+    hosts, first = three_hosts, three_hosts["node1"]
+    everywhere(hosts, PREPARE)
+    with never_twice(hosts, *SERVICES, "raftd-address"):
+        for host in hosts.values():
+            host.sh(f"systemctl enable --now {AGENTS}")
+        assert {holder(hosts, unit) for unit in SERVICES} == {"node1"}
+        first.until("pgrep -fx 'sleep infinity'")
+        hosts["node2"].sh(f"systemctl restart {UNITS}")
+
+        for unit, (process, _) in SERVICES.items():  # systemd restarts some where they are
+            first.sh(f"kill -KILL $(pgrep -ox {process})")
+            moves = first.show(unit, "Restart") == "no"
+            holder(hosts, unit, other_than="node1" if moves else "none")
+
+        for unit in SERVICES:
+            first.run("raftctl", "units", "move", unit, "node3")
+            assert holder(hosts, unit) == "node3"
+        assert first.run("pgrep", "-fx", "sleep infinity", check=False).stdout == ""
+
+        hosts.cut("node3")
+        for unit in SERVICES:
+            holder(hosts, unit, other_than="node3")
+        assert "192.0.2.10" not in hosts["node3"].sh("ip address")
+        hosts.heal("node3")
+
+        for host in hosts.values():
+            host.sh(f"cd /var/cache/apt/archives; dpkg -i {ARCHIVES}")
+            host.sh("dpkg -i /shared/raftd.deb")
+        for unit in SERVICES:
+            holder(hosts, unit)
+
+        frozen = holder(hosts, "nginx")
+        hosts[frozen].run("systemctl", "kill", "--signal=STOP", "nginx")
+        holder(hosts, "nginx", other_than=frozen)
+    shown = json.loads(first.out("raftctl", "-o", "json", "units", "show", "nginx"))
+    assert shown["last_move"]["reason"] == "has failed (check: no answer in 4 s)"
+
+
+def test_haproxy_runs_everywhere_and_the_address_follows_its_check(three_hosts):
+    hosts = three_hosts
+    check = rf"printf '[check]\ntcp = 8080\n' >/etc/raftd/units/{ADDRESS}.toml"
+    everywhere(hosts, f"{HAPROXY}; systemctl restart haproxy; mkdir -p /etc/raftd/units; {check}")
+    hosts["node2"].sh("systemctl stop haproxy")
+    with never_twice(hosts, "raftd-address"):
+        for host in hosts.values():
+            host.sh(f"systemctl enable --now raftd-elect@{ADDRESS}")
+            assert holder(hosts, ADDRESS) == "node1"
+        hosts["node1"].sh("systemctl stop haproxy")
+        assert holder(hosts, ADDRESS, other_than="node1") == "node3"
+        hosts["node2"].until("curl -sf -m 1 http://192.0.2.10:8080/")
+
+    # One cluster of PostgreSQL can be elected by following the advice.
+    host = hosts["node1"]
+    unit = f"postgresql@{host.sh('ls /etc/postgresql')}-main"
+    assert host.run("systemctl", "start", f"raftd-elect@{unit}", check=False).returncode != 0
+    advice = host.run("raftctl", "units", "show", unit, check=False).stderr
+    host.sh("; ".join(advice.split("`")[1::2]))
+    host.until("pg_isready")

@@ -1,0 +1,77 @@
+"""`raftctl once --install`: where systemd starts a service, and that no error looks like a skip."""
+
+from __future__ import annotations
+
+import json
+
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.machine import Machine
+
+SERVICE = """
+[Service]
+Type=oneshot
+User=daemon
+PrivateNetwork=yes
+ProtectSystem=strict
+ExecStart=/bin/sh -c 'echo the job runs; exit 3'
+"""
+TIMER = """
+[Timer]
+OnActiveSec=1s
+AccuracySec=1ms
+"""
+
+
+def install(machine: Machine, timeout_s: int = 30) -> None:
+    machine.write("/etc/systemd/system/backup.service", SERVICE)
+    machine.write("/etc/systemd/system/backup.timer", TIMER)
+    machine.run("systemctl", "daemon-reload")
+    machine.sh(f"raftctl --timeout={timeout_s} once --install backup.service --every 20h")
+
+
+def result(machine: Machine) -> str:
+    machine.run("systemctl", "start", "backup", check=False)
+    return machine.show("backup", "Result")
+
+
+def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> None:
+    for machine in three_hosts.values():
+        install(machine)
+    for machine in three_hosts.values():
+        machine.run("systemctl", "start", "--no-block", "backup.timer")
+    for machine in three_hosts.values():
+        machine.until("journalctl -u backup | grep -E 'Failed to start|skipped'")
+    ran = [node for node, each in three_hosts.items() if "the job runs" in each.journal()]
+    assert len(ran) == 1
+    run = json.loads(three_hosts["node1"].until("raftctl jobs backup -o json | grep result"))
+    assert (run["node"], run["result"]) == (ran[0], "status 3")
+    assert {result(each) for each in three_hosts.values()} == {"exec-condition"}
+
+    first, *others = three_hosts
+    install(three_hosts[first], timeout_s=2)
+    for node in others:
+        three_hosts.cut(node)
+    three_hosts[first].until("! raftctl --timeout 1 kv put a b")
+    assert result(three_hosts[first]) == "exit-code", "without a quorum, it fails"
+    assert "backup.service" in three_hosts[first].out("systemctl", "--failed", "--plain")
+
+
+def test_a_service_fails_if_raftctl_cannot_be_asked(host: Machine) -> None:
+    host.run("systemctl", "start", "raftd@node1")
+    host.until("raftctl kv put a b")
+    install(host)
+    assert result(host) == "exit-code"
+    assert result(host) == "success", "it is skipped"
+    file = "/etc/systemd/system/backup.service.d/raftd-once.conf"
+    host.sh(f"sed -i 's/ --every/ --evry/' {file}; systemctl daemon-reload")
+    assert result(host) == "exit-code"
+    assert "Unknown option '--evry'" in host.journal("--output=cat")
+    install(host)
+    for path in ("/usr/bin/raftctl", "/usr/lib/raftd/raftctl"):
+        host.run("mv", path, "/root/away")
+        assert result(host) == "exit-code", f"there is no {path}"
+        assert host.journal("--output=cat").count("the job runs") == 1
+        host.run("mv", "/root/away", path)
+    host.run("raftctl", "once", "--uninstall", "backup.service")
+    result(host)
+    assert host.journal("--output=cat").count("the job runs") == 2

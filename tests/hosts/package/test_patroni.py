@@ -1,0 +1,73 @@
+"""The commands of docs/patroni.md, taken from that page, make a database that survives a host.
+Those of docs/recipes.md give its primary an address."""
+
+import re
+
+import pytest
+
+from tests.hosts.package import debian
+from tests.hosts.package.hosts import ADDRESSES, Hosts
+from tests.hosts.package.pages import DOCS, follow, recipe
+
+pytestmark = pytest.mark.long
+
+PAGE = (DOCS / "patroni.md").read_text()
+PATIENCE = 240
+
+
+@pytest.fixture
+def hosts(system, shared, tmp_path):
+    tree = debian.system(system.name.partition("-")[0], "patroni", "postgresql", "python3-etcd")
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("cp /shared/raftd.deb /root/raftd_0.deb")
+        follow(PAGE, hosts, "PASSWORD=secret")
+        yield hosts
+
+
+def has(host, count):
+    query = "runuser -u postgres -- psql -Atc 'SELECT count(*) FROM notes'"
+    host.until(f"{query} | grep -x {count}", PATIENCE)
+
+
+def test_from_fresh_hosts_to_a_takeover(hosts):
+    psql = f"PGPASSWORD=secret {re.search(r'(psql .*)', PAGE)[1]} -Atc"
+    hosts["node1"].until(f"{psql} 'CREATE TABLE notes AS SELECT 1'", PATIENCE)
+    for host in hosts.values():
+        has(host, 1)
+    primary = hosts["node1"].sh("raftctl kv get /service/main/leader")
+    hosts.power_off(primary)
+    other = next(hosts[node] for node in hosts if node != primary)
+    other.until(f"{psql} 'INSERT INTO notes VALUES (2)'", PATIENCE)
+    hosts.power_on(primary)
+    has(hosts[primary], 2)
+
+
+def test_an_address_follows_the_primary(hosts):
+    psql = "PGPASSWORD=secret psql 'host=192.0.2.10 user=postgres connect_timeout=2' -Atc"
+    patronictl = "patronictl -c /etc/patroni/config.yml"
+
+    def primary(host):
+        """Wait until a write through the address succeeds."""
+        host.until(f"{psql} 'CREATE TEMPORARY TABLE t (n int)'", PATIENCE)
+        return host.sh("raftctl kv get /service/main/leader")
+
+    def wait_for_replicas():
+        for node, host in hosts.items():
+            url = f"http://{ADDRESSES[node]}:8008/read-only"
+            ask = f"import urllib.request as r; r.urlopen('{url}')"
+            host.until(f'python3 -Sc "{ask}"', PATIENCE)
+
+    wait_for_replicas()
+    first = hosts["node1"].sh("raftctl kv get /service/main/leader")
+    follow(recipe("An address that follows Patroni"), hosts)
+    assert primary(hosts["node1"]) == first
+    second, third = (node for node in hosts if node != first)
+    wait_for_replicas()
+    switch = f"{patronictl} switchover --force --candidate {second} | grep Successfully"
+    hosts[first].until(f"{switch} || raftctl kv get /service/main/leader | grep {second}", PATIENCE)
+    assert primary(hosts[third]) == second
+    hosts[third].until("raftctl status --check")
+    wait_for_replicas()
+    hosts.power_off(second)
+    assert primary(hosts[third]) != second

@@ -1,0 +1,116 @@
+"""`raftctl reboot` and its timer, on three hosts that all need a reboot."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Set as AbstractSet
+from concurrent.futures import ThreadPoolExecutor
+from typing import Self
+
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.machine import DEADLINE_S, Failed, Machine
+from tests.support.waiting import wait_until
+
+_DROP_INS = {
+    "timer": "[Timer]\nOnCalendar=*:*:0/2\n",
+    "service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nEnvironment=WINDOW=00:00-24:00\n",
+}
+_CHECK = "#!/bin/sh\n! test -e /var/broken\n"
+_LATER = """
+import sys, time
+now = time.time
+time.time = lambda: now() + 31 * 60
+sys.path.insert(0, "/usr/lib/raftd")
+from raftctl.cli import main
+sys.exit(main(["--timeout=30", "reboot", "--when-needed"]))
+"""
+
+
+def prepare(machine: Machine) -> None:
+    """It needs a reboot, and does not work after it."""
+    for unit, text in _DROP_INS.items():
+        machine.run("mkdir", "-p", f"/etc/systemd/system/raftd-reboot.{unit}.d")
+        machine.write(f"/etc/systemd/system/raftd-reboot.{unit}.d/test.conf", text)
+    machine.run("mkdir", "/etc/raftd/healthy.d")
+    machine.write("/etc/raftd/healthy.d/app", _CHECK)
+    machine.sh("chmod +x /etc/raftd/healthy.d/app; touch /var/broken /run/reboot-required")
+    assert machine.sh("systemctl is-enabled raftd-reboot.timer || true") == "disabled"
+    machine.run("systemctl", "enable", "--now", "raftd-reboot.timer")
+
+
+def whose_turn(hosts: Hosts, expected: AbstractSet[str | None]) -> str:
+    """Wait until one of `expected` has the turn."""
+    end = time.monotonic() + DEADLINE_S
+    while time.monotonic() < end:
+        for machine in hosts.values():
+            done = machine.run("raftctl", "-o", "json", "reboot", "--status", check=False)
+            if done.returncode == 0:
+                turn = json.loads(done.stdout)["turn"]
+                node = None if turn is None else turn["node"]
+                if node in expected:
+                    return str(node)
+    raise Failed(f"none of {expected} gets the turn")
+
+
+def next_to_reboot(hosts: Hosts, waiting: AbstractSet[str]) -> str:
+    """It need not be the next to take the turn: a host gives that back if a member is slow."""
+    return wait_until(
+        lambda: next((node for node in waiting if hosts[node].has_rebooted()), None),
+        f"one of {waiting} reboots",
+        2 * DEADLINE_S,
+    )
+
+
+class Writer(threading.Thread):
+    """Writes through all hosts, one after the other, until the end of its `with` block, and notes
+    the statuses of raftctl."""
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__()
+        self.statuses: list[int] = []
+        self._hosts = hosts
+        self._is_over = threading.Event()
+
+    def run(self) -> None:
+        while not self._is_over.is_set():
+            for machine in self._hosts.values():
+                done = machine.run("raftctl", "--timeout=30", "kv", "put", "a", "b", check=False)
+                self.statuses.append(done.returncode)
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._is_over.set()
+        self.join()
+
+
+def test_hosts_reboot_one_after_the_other_while_the_cluster_works(three_hosts: Hosts) -> None:
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(prepare, three_hosts.values()))
+    with Writer(three_hosts) as writer:
+        waiting = set(three_hosts)
+        while waiting:
+            node = next_to_reboot(three_hosts, waiting)
+            waiting.remove(node)
+            check_that_the_others_wait(three_hosts, node, waiting)
+        assert whose_turn(three_hosts, {None}) == "None"
+    assert {4, 6, 9}.isdisjoint(writer.statuses), writer.statuses
+
+
+def check_that_the_others_wait(hosts: Hosts, node: str, waiting: set[str]) -> None:
+    """`node` reboots, and keeps its turn until its check succeeds."""
+    machine = hosts[node]
+    machine.wait_for_reboot()
+    machine.until("systemctl status raftd-reboot | grep 'healthy.d/app exited with'")
+    for other in waiting:
+        hosts[other].run("test", "-e", "/run/reboot-required")
+        late = hosts[other].run("python3", "-ISc", _LATER, check=False)
+        while "another `raftctl reboot` is running" in late.stdout:  # the timer's
+            late = hosts[other].run("python3", "-ISc", _LATER, check=False)
+        assert (late.returncode, f"{node} has had the turn" in late.stderr) == (6, True), late
+    assert whose_turn(hosts, {*hosts, None}) == node
+    machine.run("rm", "/var/broken")

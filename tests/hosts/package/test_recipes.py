@@ -1,0 +1,176 @@
+"""Runs the commands of docs/getting-started.md and docs/recipes.md.
+
+Patroni's recipe is in test_patroni.py.
+"""
+
+import json
+import socket
+import ssl
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from tests.hosts.package import debian
+from tests.hosts.package.elected import moves_from
+from tests.hosts.package.hosts import ADDRESSES, CLIENT, Hosts
+from tests.hosts.package.pages import DOCS, follow, recipe
+
+pytestmark = pytest.mark.long
+
+PACKAGES = ("ansible-core", "python3-apt", "openssh-server", "rsync", "curl", "iproute2")
+PUBLIC = "203.0.113.10"
+
+
+@pytest.fixture
+def fresh_hosts(system, shared, tmp_path):
+    tree = debian.system(system.name.partition("-")[0], *PACKAGES)
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        yield hosts
+
+
+@pytest.fixture
+def hosts(fresh_hosts):
+    for host in fresh_hosts.values():
+        host.sh("dpkg -i /shared/raftd.deb")
+    return fresh_hosts
+
+
+def test_the_getting_started_tutorial(system, shared, tmp_path):
+    tree = debian.system(system.name.partition("-")[0], "nginx-light", "curl")
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("dpkg -i /shared/raftd.deb")
+        # The commands run with the name of this machine, not with that of their host.
+        hostname = "; hostname() { echo $NODE; }"
+        follow((DOCS / "getting-started.md").read_text(), hosts, hostname)
+        fetch = "curl --silent --fail --max-time 1 http://192.0.2.10/"
+        assert hosts["node3"].until(fetch) == "node1"
+        hosts["node3"].until("raftctl units move nginx node2")
+        assert hosts["node3"].until(fetch) == "node2"
+        hosts.power_off("node2")
+        assert hosts["node3"].until(fetch) in {"node1", "node3"}
+
+
+def test_two_servers_and_a_host_that_only_votes(hosts):
+    follow(recipe("Two servers"), hosts)
+    voter = hosts["node3"]
+    voter.until("raftctl status --check")
+    holder = "none"
+    for _ in range(2):
+        holder = moves_from(holder, voter)
+        hosts.power_off(holder)
+        assert {holder, moves_from(holder, voter)} == {"node1", "node2"}
+        voter.until("bash -c ': </dev/tcp/192.0.2.10/22'")
+        hosts.power_on(holder)
+        voter.until("raftctl units | grep -E ' runs .* node[12]$'")
+    assert "node3 became leader in term" not in voter.whole_journal()
+    hosts.power_off("node3")
+    hosts["node1"].until("raftctl kv put a b && bash -c ': </dev/tcp/192.0.2.10/22'")
+
+
+def test_ansible_changes_nothing_the_second_time_and_logs_no_token(fresh_hosts):
+    hosts, control = fresh_hosts, fresh_hosts["node1"]
+    control.sh("cd /root; cp /shared/raftd.deb .; ssh-keygen -q -N '' -t ed25519 -f key")
+    key = control.sh("cat /root/key.pub")
+    for node, host in hosts.items():
+        host.sh(f"mkdir -p /root/.ssh; echo {key} >/root/.ssh/authorized_keys")
+        control.until(f"ssh-keyscan {ADDRESSES[node]} | grep . >>/root/.ssh/known_hosts")
+    variables = (
+        "; export LC_ALL=C.UTF-8 ANSIBLE_PRIVATE_KEY_FILE=/root/key ANSIBLE_VERBOSITY=4"
+        " ANSIBLE_LOG_PATH=/root/log"
+    )
+    said = follow(recipe("Three hosts with Ansible"), hosts, variables)
+    control.until("raftctl status --check | grep 'OK.*tolerates'")
+    assert control.sh("raftctl members | grep -cE 'leader|follower'") == "3"
+    assert "Join" in said
+    for text in (said, control.sh("cat /root/log"), *(h.whole_journal() for h in hosts.values())):
+        assert text and "raftd1_" not in text
+    again = follow(recipe("Three hosts with Ansible"), hosts, variables)
+    assert again.partition("PLAY RECAP")[2].count("changed=0 ") == 3
+
+
+@contextmanager
+def provider(hosts, directory, refused):
+    """An API on the hosts' bridge, which routes PUBLIC to any server but the `refused` ones."""
+
+    class Api(BaseHTTPRequestHandler):
+        def do_POST(self):
+            node = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["server"]
+            call = (self.path, self.headers["Authorization"])
+            is_good = call == (f"/addresses/{PUBLIC}/assign", "Bearer s3cret")
+            if is_good and node not in refused:
+                route = ("route", "replace", PUBLIC, "via", ADDRESSES[node])
+                subprocess.run(["ip", "-n", hosts.network, *route], check=True)
+            self.send_response(201 if is_good and node not in refused else 403)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+    key, certificate = directory / "api.key", directory / "api.pem"
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=api.example.net"
+    subprocess.run([*request.split(), "-keyout", key, "-out", certificate], check=True)
+    for host in hosts.values():
+        host.write("/etc/ssl/certs/ca-certificates.crt", certificate.read_text())
+        host.sh(f"echo {CLIENT} api.example.net >>/etc/hosts")
+        host.sh("ip link property add dev host0 altname eth0")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    hosts.add_client()
+    with as_client(hosts, HTTPServer, (CLIENT, 443), Api) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+
+
+def as_client(hosts, function, *arguments):
+    with ThreadPoolExecutor(1, initializer=hosts.become_client) as pool:
+        return pool.submit(function, *arguments).result()
+
+
+def test_an_address_that_a_provider_assigns(three_hosts, tmp_path):
+    hosts, refused = three_hosts, set()
+
+    def is_reached(node):
+        with as_client(hosts, socket.create_connection, (PUBLIC, 22), 10):
+            return PUBLIC in hosts[node].until(f"ss -Htn src {PUBLIC} | grep .")
+
+    with provider(hosts, tmp_path, refused):
+        follow(recipe("An address that a provider"), hosts, "TOKEN=s3cret SERVER=$NODE")
+        hosts["node1"].until("raftctl status --check")
+        first = moves_from("none", hosts["node1"])
+        second, third = (node for node in hosts if node != first)
+        assert is_reached(first)
+        refused.add(second)
+        hosts.power_off(first)
+        assert moves_from(first, hosts[third]) == third
+        assert is_reached(third)
+    assert all("s3cret" not in host.whole_journal() for host in hosts.values())
+
+
+def test_backups_are_copied_and_a_failed_copy_is_reported(three_hosts):
+    first, _, third = three_hosts.values()
+    first.until("raftctl kv put greeting hello")
+    follow(recipe("Backups copied"), three_hosts)
+    first.until("raftctl jobs | grep 'copy-backups.*success'")
+    sums = "cd {}/node1; sha256sum *.db"
+    assert third.sh(sums.format("/srv/copies/raftd")) == first.sh(sums.format("/var/backups/raftd"))
+    assert "whole" in third.sh("raftctl snapshot inspect /srv/copies/raftd/node1/*.db")
+    fetch = "rsync -r -e 'ssh -i /root/copy-backups' copies@192.0.2.3:node1 /root/back"
+    assert "not allowed" in first.run("sh", "-c", fetch, check=False).stderr
+
+    third.sh("touch -d '61 days ago' /srv/copies/raftd/node1/old.db")
+    third.sh("systemd-tmpfiles --clean copies.conf")
+    assert third.sh(sums.format("/srv/copies/raftd")) == first.sh(sums.format("/var/backups/raftd"))
+
+    third.sh("rm /srv/copies/.ssh/authorized_keys")
+    first.sh(
+        "raftctl kv delete raftd/jobs/copy-backups; sleep 1"
+    )  # backups are named by the second
+    first.sh("systemctl start raftd-backup@node1")
+    third.until("raftctl status --check | grep 'WARNING.*copy-backups'")

@@ -1,0 +1,1 @@
+"""Checks of the manual, the packaging and the release process."""

@@ -1,0 +1,224 @@
+"""Checks README.md and docs/: their links, their commands, and the output of their examples.
+
+In a block ```console, lines that begin with `$ ` are run, page after page, with one cluster on this
+host. The lines after them are the output; `...` stands for any further lines. Times, sizes, ids and
+the name of an elected leader may differ. A block ```python is the file example.py from there on.
+Lines that begin with `# ` need root or other hosts and are not run.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from raftctl.cli import root as raftctl
+from raftd.cli import cli as raftd
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.workloads import keys
+from tests.support.in_memory import in_memory
+from tests.support.paths import REPOSITORY
+from tests.support.stalls.meter import METER
+from tests.support.waiting import PATIENCE_S, wait_until
+
+README = REPOSITORY / "README.md"
+TUTORIAL = REPOSITORY / "docs/local-cluster.md"
+PAGES = (README, *sorted(set(REPOSITORY.glob("docs/*.md")) - {TUTORIAL}), TUTORIAL)
+"""The tutorial comes last, because it kills a node."""
+FOR_DEVELOPERS = [
+    REPOSITORY / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
+]
+SOCKET = "raftd-demo/node1/raftd.sock"
+READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
+READING += ("raftctl doctor", "timeout 3 python3 example.py")
+"""These may be repeated, because it can take a moment until they show the expected output."""
+
+_BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+_VARYING = [
+    (re.compile(pattern), name)
+    for pattern, name in (
+        (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
+        (r"\b\d+(\.\d)? (ms|s|min|h|[KM]iB)\b", "AMOUNT"),
+        (r"AMOUNT AMOUNT", "AMOUNT"),  # "2 min 10 s"
+        (r"\b[0-9a-f]{32,}\b", "ID"),
+        (r"node\d in term \d+", "LEADER"),
+        (r"\w+@node\d", "USER"),
+        (r"/\S+(?=/raftd-)", "HOME"),
+        (r'((?:revision|created|modified|entry|up to|term)"?:? ?)\d+', r"\1N"),
+        (r"(?m)^ *\d+ +\d+ +TIME", "ENTRY"),
+        (r"(?m)^ +\d+  (?=app/)", "N "),
+        (r"\d+(?=  held|  ?sleep)", "N"),
+        (r"[ \n]+", " "),
+    )
+]
+
+
+def blocks(page: Path, language: str) -> list[str]:
+    return [text for kind, text in _BLOCK.findall(page.read_text()) if kind == language]
+
+
+def examples(page: Path) -> Iterator[tuple[str, str]]:
+    """Yield the commands that any user can run, and their expected output."""
+    for text in blocks(page, "console"):
+        yield from commands_in(text)
+
+
+def commands_in(text: str) -> list[tuple[str, str]]:
+    return re.findall(r"^ *\$ (.*)\n((?: *(?![$#] ).*\n)*)", text, re.MULTILINE)
+
+
+def is_as_shown(output: str, shown: str) -> bool:
+    shown, dots, _ = shown.partition("...\n")
+    for pattern, name in _VARYING:
+        output, shown = pattern.sub(name, output), pattern.sub(name, shown)
+    output, shown = output.strip(), shown.strip()
+    return output.startswith(shown) if dots else output == shown
+
+
+def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
+    """Run a command as in a terminal in the directory `home`."""
+    environment = {
+        **os.environ,
+        "HOME": str(home),
+        "PATH": f"{home}/.venv/bin:{os.environ['PATH']}",
+        "RAFTD_SOCKET": str(home / SOCKET),
+    }
+    return subprocess.run(
+        ["bash", "-c", command],
+        cwd=home,
+        env=environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=PATIENCE_S,
+        check=False,
+    )
+
+
+@pytest.fixture(scope="module")
+def home() -> Iterator[Path]:
+    """The home directory of a user who has started the tutorial's cluster."""
+    start = next(command for command, _ in examples(TUTORIAL) if "raftd cluster" in command)
+    with tempfile.TemporaryDirectory(prefix="raftd-docs-", dir=in_memory()) as name:
+        home = Path(name)
+        (home / ".venv").symlink_to(sys.prefix)
+        with (home / "log").open("wb") as log:
+            cluster = subprocess.Popen(
+                ["bash", "-c", f"exec {start}"],
+                cwd=home,
+                env={**os.environ, "HOME": name},
+                stdout=log,
+                stderr=log,
+            )
+        try:
+            wait_until(lambda: "any one" in run(home, "raftctl status").stdout, "the cluster works")
+            yield home
+        finally:
+            cluster.send_signal(signal.SIGINT)
+            cluster.wait()
+
+
+@pytest.mark.system
+@pytest.mark.xdist_group("docs")  # one cluster for all pages
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_the_examples_print_what_they_show(page: Path, home: Path) -> None:
+    exports = ""
+    for kind, text in _BLOCK.findall(page.read_text()):
+        if kind == "python":
+            program = text.replace("/run/raftd/node1/raftd.sock", str(home / SOCKET))
+            (home / "example.py").write_text(program)
+        for command, shown in commands_in(text) if kind == "console" else ():
+            if command.startswith("export "):
+                exports += f"{command}\n"
+            elif "raftd cluster" not in command:
+                check(home, exports, command, shown)
+
+
+def check(home: Path, exports: str, command: str, shown: str) -> None:
+    """Run a command, again if it can be too early, until it prints what the page shows."""
+    is_ours = re.search(r"\braft(d|ctl)\b|example\.py", command)
+    assert is_ours and "192.0.2." not in command, f"this may reach other hosts; write # {command}"
+    end = time.monotonic() + PATIENCE_S
+    while not is_as_shown((done := run(home, exports + command)).stdout, shown):
+        if "unplanned elections" in done.stdout and METER.stalls():
+            return  # stalls of this machine have caused them, so that finding is correct
+        is_too_early = command.startswith(READING) or done.returncode == ExitCode.NO_QUORUM
+        message = f"$ {command}\n{done.stdout}\nis not\n{shown}"
+        assert is_too_early and time.monotonic() < end, message
+    if lock := re.fullmatch(r"raftctl lock (\w+) .*&", command):
+        held = re.compile(rf"^{lock[1]} +\d+ +held ", re.MULTILINE)
+        wait_until(lambda: held.search(run(home, "raftctl locks").stdout), "it has the lock")
+
+
+def commands(page: Path) -> Iterator[tuple[click.Command, list[str]]]:
+    """Yield every call of raftd and raftctl on the page, with its words."""
+    lines = "".join(blocks(page, "console") + blocks(page, "sh")).splitlines()
+    for text in lines + re.findall(r"`([^`\n]+)`", page.read_text()):
+        if match := re.match(r"[$# ]*(raftd|raftctl) ([^|;#<>]+)", text):
+            words = match[2].partition(" -- ")[0].split()  # after that comes the user's own command
+            yield {"raftd": raftd, "raftctl": raftctl}[match[1]], words
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_the_commands_exist(page: Path) -> None:
+    for program, words in commands(page):
+        command, options = program, set[str]()
+        for word in ["", *words]:
+            if isinstance(command, click.Group):
+                command = command.get_command(click.Context(command), word) or command
+            parameters = command.get_params(click.Context(command, **program.context_settings))
+            options |= {name for parameter in parameters for name in parameter.opts}
+            options |= {name for parameter in parameters for name in parameter.secondary_opts}
+        assert not isinstance(command, click.Group) or command.invoke_without_command, words
+        assert {word for word in words if word.startswith("-") and word != "-"} <= options, words
+
+
+@pytest.mark.parametrize("page", [*PAGES, *FOR_DEVELOPERS], ids=lambda page: page.name)
+def test_the_links_lead_somewhere(page: Path) -> None:
+    for target in re.findall(r"\]\(([^)]+)\)", page.read_text()):
+        name, _, heading = target.partition("#")
+        if "://" in name:
+            continue
+        file = page.parent / name if name else page
+        assert file.exists(), target
+        if not heading:
+            continue
+        headings = re.findall(r"^#+ (.*)$", file.read_text(), re.MULTILINE)
+        anchors = {re.sub(r"[^\w\- ]", "", text).lower().replace(" ", "-") for text in headings}
+        assert heading in anchors, target
+
+
+def test_the_index_lists_every_page() -> None:
+    listed = set(re.findall(r"\]\(([a-z-]+\.md)\)", (REPOSITORY / "docs/index.md").read_text()))
+    assert listed == {page.name for page in PAGES} - {"README.md", "index.md"}
+
+
+def test_the_pages_that_the_package_names_exist() -> None:
+    patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*.service")
+    patterns += ("etc/*.toml", "packaging/man/*", "packaging/monitoring/*", "packaging/*.catalog")
+    text = "".join(file.read_text() for each in patterns for file in REPOSITORY.glob(each))
+    named = set(re.findall(r"(?<![\w-])[a-z-]+\.md\b", text.replace("\\-", "-")))
+    assert named
+    assert named <= {page.name for page in PAGES}
+
+
+def test_the_table_of_raftds_keys_has_each_one() -> None:
+    listed = (REPOSITORY / "docs/keys.md").read_text().partition("## Reserved keys")[2]
+    names = [value for name, value in vars(keys).items() if name.isupper()]
+    assert names
+    assert [name for name in names if f"`{name.removeprefix('raftd/')}" not in listed] == []
+
+
+def test_the_readme_fits_on_a_landing_page() -> None:
+    lines = README.read_text().splitlines()
+    assert len(lines) <= 150
+    assert max(len(re.sub(r"\[(.*?)\]\(.*?\)", r"\1", line)) for line in lines) <= 110, "as shown"

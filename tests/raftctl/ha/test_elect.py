@@ -1,0 +1,285 @@
+"""The parts of `raftctl elect`: what it checks first, `Host`, and `Queue`. test_election.py has the
+rest."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import threading
+from binascii import a2b_base64
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.local import files, settings
+from raftd.ha.local.host import Host
+from raftd.ha.systemd.unit import Unit, full_name, read, service_for
+from raftd.workloads.status import Status
+from tests.raftctl.conftest import Raftctl
+from tests.raftd.client.answers import base64
+from tests.support import canned
+from tests.support.fake_daemon import FakeDaemon, Parameters
+from tests.support.paths import REPOSITORY
+
+APP = (
+    "Id=app.service\nLoadState=loaded\nUnitFileState=disabled\n"
+    "ActiveState=inactive\nJob=\nRequires=\n"
+)
+
+
+@pytest.fixture
+def systemctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """What is written into this file is run as systemctl."""
+    file = tmp_path / "elect" / "systemctl"
+    file.parent.mkdir()
+    file.touch(mode=0o755)
+    monkeypatch.setenv("PATH", f"{file.parent}:{os.environ['PATH']}")
+    monkeypatch.setattr(files, "TOP", str(tmp_path))
+    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
+    return file
+
+
+@pytest.fixture
+def host(systemctl: Path) -> Iterator[Host]:
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    yield Host()
+    signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    "shown, code, sentence",
+    [
+        (APP, 2, "only systemd can start the agent: run `systemctl enable --now raftd-elect@app`"),
+        (APP.replace("loaded", "not-found"), 5, "there is no app.service on this host"),
+        (APP.replace("loaded", "masked"), 6, "app.service cannot be started, because it is masked"),
+        (APP.replace("disabled", "enabled"), 6, "`systemctl disable app.service`"),
+        (f"{APP}Type=oneshot\n", 6, "`raftctl once --install app.service --every TIME`"),
+        (APP.replace("app", "main"), 6, "app.service is an alias of main.service: use raftd-"),
+        ("", 1, "systemd does not respond"),
+    ],
+)
+def test_wrong_use_is_refused(
+    raftctl: Raftctl,
+    systemctl: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    shown: str,
+    code: int,
+    sentence: str,
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    systemctl.write_text(f"#!/bin/sh\necho '{shown}'\n")
+    result = raftctl("elect", "app")
+    assert (result.code, sentence in result.err) == (code, True), result.err
+
+
+def test_a_template_is_no_service(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    result = raftctl("elect", "app@")
+    assert (result.code, "app@.service is a template" in result.err) == (2, True)
+
+
+def test_only_root_elects(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert raftctl("elect", "app").code == 7
+
+
+@pytest.mark.parametrize(
+    "word, name, service",
+    [
+        ("app", "app.service", "raftd-elect@app"),
+        ("app.service", "app.service", "raftd-elect@app"),
+        (
+            "raftd-address@192.0.2.10-24",
+            "raftd-address@192.0.2.10-24.service",
+            "raftd-elect@raftd-address@192.0.2.10-24",
+        ),
+    ],
+)
+def test_the_suffix_of_a_service_may_be_left_out(word: str, name: str, service: str) -> None:
+    assert full_name(word) == name
+    assert service_for(name) == service
+
+
+def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
+    restarted, running = read(
+        "ActiveState=inactive\nJob=4711\n\n"
+        "ActiveState=active\nJob=\nWants=b.service raftd-address@1.service\n"
+        "Requires=raftd-address@1.service sysinit.target\n"
+    )
+    assert not restarted.has_ended
+    assert (running.is_active, running.pulls) == (
+        True,
+        ("b.service", "raftd-address@1.service", "sysinit.target"),
+    )
+    assert restarted.how_ended(was_active=True) == "has ended"
+    assert restarted.how_ended(was_active=False) == "could not start"
+    assert Unit(result="signal").how_ended(was_active=True) == "has failed (signal)"
+    (nothing,) = read("")
+    assert not nothing.has_ended, "systemd did not answer, so it may run"
+
+
+@pytest.mark.system
+def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
+    systemctl.write_text("#!/bin/sh\necho $*\n")
+    command = host.begin("show", "app")
+    while not command.has_ended():
+        host.pause(1)
+    assert command.close() == "show app\n"
+
+
+@pytest.mark.system
+def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
+    systemctl.write_text("#!/bin/sh\nexec sleep 60\n")
+    command = host.begin("stop", "app")
+    assert not command.has_ended()
+    command.close()
+    assert command.has_ended()
+
+
+@pytest.mark.system
+def test_a_command_that_cannot_be_started_says_nothing(
+    host: Host, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("PATH", "/nowhere")
+    for _ in range(3):
+        command = host.begin("show", "app")
+        assert command.has_ended()
+        assert command.close() == ""
+        assert signal.SIGCHLD not in signal.sigpending(), "the next pause would end at once"
+    assert capfd.readouterr().out == "cannot run systemctl: No such file or directory\n"
+
+
+def test_sigterm_ends_a_pause(host: Host) -> None:
+    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)  # pytest may have other threads
+    host.pause(60)
+    assert host.must_end
+
+
+@pytest.mark.system
+def test_a_unit_without_a_known_control_group_is_killed_by_systemd(
+    host: Host, systemctl: Path, tmp_path: Path
+) -> None:
+    systemctl.write_text(f"#!/bin/sh\necho $* >{tmp_path}/asked\n")
+    host.kill("app.service", "")
+    while not (tmp_path / "asked").exists() or not (tmp_path / "asked").read_text():
+        host.pause(0.1)
+    assert (tmp_path / "asked").read_text() == "kill --kill-whom=all --signal=KILL app.service\n"
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("result", "job", "is_stopped"),
+    [
+        ("success", "echo 4711", False),
+        ("signal", "echo", False),
+        ("signal", "echo 4711", True),
+        ("signal", "exit 1", True),
+    ],
+)
+def test_a_unit_is_stopped_if_raftctl_was_killed_and_perhaps_does_not_start_again(
+    systemctl: Path, monkeypatch: pytest.MonkeyPatch, result: str, job: str, is_stopped: bool
+) -> None:
+    """`job` is how systemctl answers whether somebody stops raftd-elect@app."""
+    text = (REPOSITORY / "debian/raftd@.raftd-elect.service").read_text()
+    (line,) = re.findall(r"^ExecStopPost=(.*--stop.*)", text, re.MULTILINE)
+    command = shlex.split(line.replace("%i", "app").replace("%n", "raftd-elect@app.service"))
+    systemctl.write_text(f"#!/bin/sh\n{job}\n")
+    raftctl = systemctl.with_name("raftctl")
+    raftctl.write_text("#!/bin/sh\necho $*\n")
+    raftctl.chmod(0o755)
+    monkeypatch.setenv("SERVICE_RESULT", result)
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+    assert done.stdout == "elect --stop app\n" * is_stopped
+
+
+# ---- Queue
+
+
+class Store:
+    """node1 has the lock with lease 1, and node2 waits with lease 2."""
+
+    def __init__(self, daemon: FakeDaemon) -> None:
+        self.wish: str | None = None
+        self.drained: list[str] = []
+        self.written: list[Any] = []
+        daemon.answers.update(Locks=self.locks, Get=self.get, Range=self.range)
+        daemon.answers.update(Put=self.write, Txn=self.write)
+
+    def locks(self, asked: Parameters) -> Parameters:
+        return {
+            "claims": [
+                {
+                    "lock": asked["lock"],
+                    "lease": number,
+                    "node": f"node{number}",
+                    "process": base64(Status.WAITS),
+                    "since_ms": 0,
+                }
+                for number in (1, 2)
+            ]
+        }
+
+    def get(self, asked: Parameters) -> Parameters:
+        key = a2b_base64(asked["key"])
+        return {"item": None if self.wish is None else canned.item(key, self.wish.encode())}
+
+    def range(self, _: Parameters) -> Parameters:
+        items = [canned.item(f"raftd/drained/{each}".encode(), b"") for each in self.drained]
+        return {"items": items, "more": False, "revision": 42}
+
+    def write(self, asked: Parameters) -> Parameters:
+        self.written.append(asked)
+        txn = {"succeeded": True, "failed": [], "results": []}
+        return {"revision": 43, "existed": True, **txn}
+
+
+@pytest.fixture
+def store(daemon: FakeDaemon) -> Store:
+    return Store(daemon)
+
+
+@pytest.fixture
+def queue(store: Store) -> Iterator[Queue]:
+    queue = Queue("app.service", None, None)
+    yield queue
+    queue.close()
+
+
+class Held(QueuePlace):
+    def __init__(self) -> None:
+        self.state = Status.WAITS
+
+    @property
+    def lease(self) -> int:
+        return 1
+
+
+@pytest.mark.parametrize(
+    "wish, drained, expected",
+    [
+        (None, [], None),
+        (None, ["node1"], ("node2", "its node is drained")),
+        (None, ["node2"], None),
+        ("node2", [], ("node2", "an administrator has moved it")),
+        ("node1", [], None),
+        ("node3", [], None),
+    ],
+)
+def test_a_host_with_the_lock_knows_who_should_run_the_unit(store, queue, wish, drained, expected):
+    store.wish, store.drained = wish, drained
+    assert queue.better(Held(), queue.wish()) == expected
+
+
+def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:
+    queue.say(Held(), Status.WAITS)
+    assert store.written == []
+    queue.say(Held(), Status.RUNS)
+    ((put,),) = (each["then"] for each in store.written)
+    assert (a2b_base64(put["put"]), put["lease"]) == (b"raftd/units/app.service/1", 1)

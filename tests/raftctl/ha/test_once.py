@@ -1,0 +1,398 @@
+"""`raftctl once`: a job runs once in a period, whoever asks, and errors never look like "has run".
+
+The daemon is fake, but keeps the key of a job with its history. Time is virtual.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.jobs import claims, drop_in
+from tests.raftctl.conftest import Raftctl
+from tests.raftd.client.answers import base64, event
+from tests.support import canned
+from tests.support.fake_daemon import Error, FakeDaemon, Parameters, Raw
+
+CLAIM = ("once", "backup", "--every", "1h")
+HOUR_MS = 3_600_000
+UNKNOWN = Error("io.raftd.KV.OutcomeUnknown", {"reason": "silence"})
+NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
+
+
+class Clock:
+    """This host's clock, in place of the module `time`."""
+
+    def __init__(self) -> None:
+        self.ms = canned.NOW_MS
+
+    def time_ns(self) -> int:
+        return self.ms * 1_000_000
+
+    def monotonic(self) -> float:
+        return self.ms / 1000
+
+    def sleep(self, seconds: float) -> None:
+        self.ms += round(seconds * 1000)
+
+
+class Store:
+    """One key, as a cluster has it. The leader's clock is `ahead_ms` ahead of this host's."""
+
+    def __init__(self, daemon: FakeDaemon, clock: Clock) -> None:
+        self.clock = clock
+        self.ahead_ms: int | None = 0
+        self.others_ahead_ms: tuple[int, ...] = ()
+        self.events: list[dict[str, Any]] = []
+        daemon.answers.update(History=self.history, Txn=self.txn, GetStatus=self.status)
+
+    def put(self, value: str | None) -> None:
+        revision = len(self.events) + 7
+        now_ms = self.clock.ms + (self.ahead_ms or 0)
+        new = event(revision, "raftd/jobs/backup", value) | {"time_ms": now_ms, "node": "node2"}
+        self.events.insert(0, new)
+
+    def history(self, asked: Parameters) -> Parameters:
+        return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
+
+    def txn(self, asked: Parameters) -> Parameters:
+        (compare,), (put,) = asked["compare"], asked["then"]
+        assert compare["key"] == put["put"] == base64("raftd/jobs/backup")
+        exists = bool(self.events) and self.events[0]["value"] is not None
+        succeeded = compare["modified"] == (self.events[0]["revision"] if exists else 0)
+        if succeeded:
+            self.put("")
+            self.events[0]["value"] = put["value"]
+        return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
+
+    def status(self, _: Parameters) -> Parameters:
+        clocks = {"node2": self.ahead_ms}
+        clocks |= {f"node{number}": ms for number, ms in enumerate(self.others_ahead_ms, 3)}
+        members = [canned.member(name, clock_ms=ms) for name, ms in clocks.items()]
+        return {"status": canned.healthy() | {"members": members}}
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(claims, "time", clock)
+    monkeypatch.delenv("INVOCATION_ID", raising=False)
+    return clock
+
+
+@pytest.fixture
+def store(daemon: FakeDaemon, clock: Clock) -> Store:
+    return Store(daemon, clock)
+
+
+def test_the_first_host_runs_it_and_all_others_do_not(raftctl: Raftctl, store: Store) -> None:
+    assert raftctl(*CLAIM) == (0, b"", "")
+    other = raftctl(*CLAIM)
+    assert other.code == ExitCode.NOT_DUE
+    assert other.err == "raftctl: backup is not due: node2 ran it at 2025-11-23T15:25:24Z\n"
+    assert len(store.events) == 1
+
+
+def test_it_is_due_again_when_the_period_is_over_by_the_leaders_clock(
+    raftctl: Raftctl, store: Store
+) -> None:
+    raftctl(*CLAIM)
+    store.ahead_ms = -5000
+    store.clock.ms += HOUR_MS + 4999
+    assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
+    store.clock.ms += 1
+    assert raftctl(*CLAIM).code == 0
+
+
+def test_the_end_of_a_run_does_not_move_the_next_one(
+    raftctl: Raftctl, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    raftctl(*CLAIM)
+    store.clock.ms += HOUR_MS // 2
+    raftctl(*CLAIM, "--ended")
+    store.clock.ms += HOUR_MS // 2
+    assert len(store.events) == 2
+    assert raftctl(*CLAIM).code == 0
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_two_hosts_that_ask_at_once_do_not_both_run_it(
+    raftctl: Raftctl, store: Store, daemon: FakeDaemon, has_run: bool
+) -> None:
+    """The other one claims the run after this one has looked."""
+    if has_run:
+        raftctl(*CLAIM)
+        store.clock.ms += HOUR_MS
+
+    def history(asked: Parameters) -> Parameters:
+        daemon.answers["History"] = store.history
+        seen = store.history(asked)
+        store.put('{"run": "other", "every_ms": 3600000}')
+        return seen
+
+    daemon.answers["History"] = history
+    assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
+    assert len(store.events) == 1 + has_run
+
+
+@pytest.mark.parametrize("is_done", [True, False])
+def test_a_claim_whose_answer_was_lost_counts_once(
+    raftctl: Raftctl, store: Store, daemon: FakeDaemon, is_done: bool
+) -> None:
+    def lossy(asked: Parameters) -> Error:
+        daemon.answers["Txn"] = store.txn
+        if is_done:
+            store.txn(asked)
+        return UNKNOWN
+
+    daemon.answers["Txn"] = lossy
+    assert raftctl(*CLAIM).code == 0
+    assert len(store.events) == 1
+    assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
+
+
+def test_an_election_only_delays_the_answer(
+    raftctl: Raftctl, store: Store, daemon: FakeDaemon
+) -> None:
+    def history(asked: Parameters) -> Parameters | Error:
+        is_over = store.clock.ms >= canned.NOW_MS + 20_000
+        return store.history(asked) if is_over else NO_QUORUM
+
+    daemon.answers["History"] = history
+    assert raftctl(*CLAIM).code == 0
+
+
+@pytest.mark.parametrize("ahead_ms", [HOUR_MS // 10 + 1, -HOUR_MS // 10 - 1])
+def test_if_clocks_differ_too_much_nobody_can_tell(
+    raftctl: Raftctl, store: Store, ahead_ms: int
+) -> None:
+    raftctl(*CLAIM)
+    store.ahead_ms = ahead_ms
+    store.clock.ms += 10 * HOUR_MS
+    result = raftctl(*CLAIM)
+    assert result.code == ExitCode.CANNOT_TELL
+    assert "the clocks of this host and of node2 differ by 6 min, more than" in result.err
+
+
+@pytest.mark.parametrize(
+    ("others", "code"),
+    [
+        ((0, 0), 0),
+        ((0, 10 * HOUR_MS), 0),
+        ((-10 * HOUR_MS, -10 * HOUR_MS), ExitCode.CANNOT_TELL),
+        ((10 * HOUR_MS,), ExitCode.CANNOT_TELL),
+        ((), 0),
+    ],
+)
+def test_the_leaders_clock_counts_only_if_most_others_agree(
+    raftctl: Raftctl, store: Store, others: tuple[int, ...], code: int
+) -> None:
+    """This host itself leads, and its clock was set to the wrong day."""
+    store.others_ahead_ms = others
+    result = raftctl(*CLAIM)
+    assert (result.code, "the clock of the leader node2" in result.err) == (code, code > 0)
+
+
+@pytest.mark.parametrize("error_ms", [-24 * HOUR_MS, HOUR_MS // 5, 24 * HOUR_MS])
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
+    raftctl, store, daemon, monkeypatch, error_ms, is_noticed
+):
+    """It is not noticed if it becomes the leader between the look at the clocks and the claim."""
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    store.others_ahead_ms = (0, 0)
+    if not is_noticed:
+        daemon.answers["GetStatus"] = store.status({})
+    store.ahead_ms = error_ms
+    assert raftctl(*CLAIM).code == 0
+    daemon.answers["GetStatus"] = store.status
+    store.clock.ms += HOUR_MS - 1
+    for words in ((), ("--ended",)):
+        raftctl(*CLAIM, *words)
+        for store.ahead_ms in (0, error_ms):
+            assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
+    store.clock.ms += 1
+    assert raftctl(*CLAIM).code == 0
+
+
+def test_a_run_in_the_future_does_not_stop_the_job_in_silence(
+    raftctl: Raftctl, store: Store
+) -> None:
+    raftctl(*CLAIM)
+    store.clock.ms -= 10 * HOUR_MS
+    result = raftctl(*CLAIM)
+    assert result.code == ExitCode.CANNOT_TELL
+    assert "`raftctl kv delete raftd/jobs/backup`" in result.err
+    store.put(None)
+    assert raftctl(*CLAIM).code == 0
+
+
+@pytest.mark.parametrize(
+    ("method", "answer"),
+    [
+        ("History", NO_QUORUM),
+        ("History", Error("io.raftd.KV.Busy", {"reason": "much to do"})),
+        ("History", Error("org.varlink.service.PermissionDenied")),
+        ("History", Raw(b"")),
+        ("History", Raw(b"rubbish\0")),
+        ("History", {"events": 3}),
+        ("History", {}),
+        ("History", {"events": [event(7, "raftd/jobs/backup", "rubbish")]}),
+        ("History", {"events": [event(7, "raftd/jobs/backup", "3")]}),
+        ("Txn", UNKNOWN),
+        ("Txn", Error("io.raftd.KV.NotPermitted", {"reason": "only root"})),
+        ("Txn", {}),
+        ("Txn", Raw(b"")),
+    ],
+)
+def test_whatever_the_daemon_says_no_error_looks_like_an_answer(
+    raftctl: Raftctl, store: Store, daemon: FakeDaemon, method: str, answer: Any
+) -> None:
+    daemon.answers[method] = answer
+    result = raftctl(*CLAIM)
+    assert (result.code, result.out) == (ExitCode.CANNOT_TELL, b"")
+    assert result.err.startswith("raftctl: ")
+
+
+def test_without_a_leader_nobody_can_tell(raftctl: Raftctl, store: Store) -> None:
+    raftctl(*CLAIM)
+    store.ahead_ms = None
+    assert raftctl(*CLAIM).code == ExitCode.CANNOT_TELL
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("backup",),
+        ("--every", "1h"),
+        ("backup", "--every", "soon"),
+        ("backup", "--evry", "1h"),
+        ("a/b", "--every", "1h"),
+        ("--every", "1h", "--", "backup"),
+        ("--install", "backup@", "--every", "1h"),
+        ("--node", "node7", "backup", "--every", "1h"),
+        ("--socket", "/none", "backup", "--every", "1h"),
+        ("--timeout", "x", "backup", "--every", "1h"),
+    ],
+)
+def test_a_wrong_command_line_does_not_look_like_an_answer(
+    raftctl: Raftctl, store: Store, words: tuple[str, ...]
+) -> None:
+    result = raftctl("once", *words)
+    assert (result.code, store.events) == (ExitCode.CANNOT_TELL, [])
+    assert result.err.startswith("raftctl: ")
+
+
+def test_in_a_crontab_one_host_runs_the_command_and_the_others_are_quiet(
+    raftctl: Raftctl, store: Store
+) -> None:
+    assert raftctl(*CLAIM, "--", "true").code == 0
+    assert raftctl(*CLAIM, "--", "sh", "-c", "exit 5") == (0, b"", "")
+    (run,) = map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())
+    assert (run["node"], run["result"]) == ("node2", "success")
+
+
+def test_who_forgets_the_command_hears_that_the_job_counts_as_run(
+    raftctl: Raftctl, store: Store
+) -> None:
+    """But scripts and crontabs want no output."""
+    assert raftctl(*CLAIM, terminal=True).text == (
+        "backup is due and is now recorded as run: run it now\n"
+    )
+
+
+def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: Store) -> None:
+    result = raftctl(*CLAIM, "--", "/no/such/command")
+    assert result.code == ExitCode.NO_COMMAND
+    (run,) = map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())
+    assert run["result"] == "cannot run /no/such/command: No such file or directory"
+
+
+def test_the_status_of_the_command_does_not_depend_on_the_record(
+    raftctl: Raftctl, store: Store, daemon: FakeDaemon
+) -> None:
+    def once(asked: Parameters) -> Parameters:
+        daemon.answers["Txn"] = NO_QUORUM
+        return store.txn(asked)
+
+    daemon.answers["Txn"] = once
+    result = raftctl(*CLAIM, "--", "sh", "-c", "exit 4")
+    assert result.code == 4
+    assert result.err.startswith("raftctl: cannot record the result of the job: no quorum")
+
+
+@pytest.mark.parametrize(
+    ("said", "result"),
+    [
+        (("success", "exited", "0"), "success"),
+        (("exit-code", "exited", "3"), "status 3"),
+        (("signal", "killed", "KILL"), "signal KILL"),
+        (("timeout", "killed", "TERM"), "timeout"),
+        (("exit-code", "", ""), "exit-code"),
+    ],
+)
+def test_systemd_says_how_a_run_has_ended(
+    raftctl: Raftctl,
+    store: Store,
+    monkeypatch: pytest.MonkeyPatch,
+    said: tuple[str, str, str],
+    result: str,
+) -> None:
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    raftctl(*CLAIM)
+    names = ("SERVICE_RESULT", "EXIT_CODE", "EXIT_STATUS")
+    for name, value in zip(names, said, strict=True):
+        monkeypatch.setenv(name, value)
+    monkeypatch.setenv("INVOCATION_ID", "ab")
+    assert raftctl(*CLAIM, "--ended").code == 0
+    assert len(store.events) == 1, "that was the end of another start, which was skipped"
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    for _ in range(2):
+        assert raftctl(*CLAIM, "--ended").code == 0
+    assert len(store.events) == 2
+    (run,) = map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())
+    assert run["result"] == result
+    assert run["started_ms"] == store.events[1]["time_ms"]
+
+
+@pytest.mark.parametrize("word", ["backup", "backup.service"])
+def test_systemd_is_told_to_ask_before_it_starts_a_service(
+    raftctl: Raftctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, word: str
+) -> None:
+    """The suffix .service may be left out, as for systemctl."""
+    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
+    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: "loaded")
+    file = tmp_path / "backup.service.d" / "once.conf"
+    assert raftctl("once", "--install", word, "--every", "20h").code == 0
+    assert "raftctl once backup --every 20h ||" in file.read_text()
+    assert raftctl("once", "--uninstall", word).code == 0
+    assert not file.exists()
+    assert raftctl("once", "--uninstall", word).code == ExitCode.NOT_FOUND
+
+
+@pytest.mark.parametrize("state, code", [("not-found", 5), ("masked", 6)])
+def test_a_service_that_cannot_start_is_not_installed(
+    raftctl: Raftctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, state: str, code: int
+) -> None:
+    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: state)
+    assert raftctl("once", "--install", "backup", "--every", "20h").code == code
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("once", "--every", "6d", "backup", "--", "echo", "-o", "json", "--", "-h"),
+        ("once", "--every", "6d", "backup", "echo", "-o", "json", "--", "-h"),
+        ("once", "backup", "--every", "6d", "echo", "-o", "json", "--", "-h"),
+    ],
+)
+def test_options_after_the_command_belong_to_it(
+    raftctl: Raftctl, store: Store, capfd: pytest.CaptureFixture[str], words: tuple[str, ...]
+) -> None:
+    assert raftctl(*words) == (0, b"", "")
+    assert capfd.readouterr().out == "-o json -- -h\n"

@@ -1,0 +1,471 @@
+"""`raftctl reboot`: when a host takes the turn to reboot, and when it gives the turn back."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from binascii import a2b_base64
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from raftctl.commands.ha import reboot
+from raftctl.parsing import window
+from raftd.ha.base.failure import Failure
+from raftd.ha.reboot.this_host import RebootHost
+from tests.raftctl.conftest import Raftctl
+from tests.support import canned
+from tests.support.fake_daemon import Error, FakeDaemon
+
+NOON = 1_763_899_200.0
+NEEDED = ("reboot", "--when-needed")
+NIGHTS = (*NEEDED, "--window", "02:00-05:00")
+
+
+class Cluster(RebootHost):
+    """The host of node1, with a clock that moves only when it sleeps, and the key raftd/reboot.
+
+    `done` has what happened to the host and to the key, in order. `later` is called when the host
+    sleeps.
+    """
+
+    def __init__(self, daemon: FakeDaemon) -> None:
+        super().__init__()
+        self.now = NOON
+        self.boot = "boot1"
+        self.needed = True
+        self.enabled = True
+        self.installing = False
+        self.inhibiting = []
+        self.services = ""
+        self.alone = True
+        self.check: str | None = None
+        self.reboots = True
+        self.stopping = False
+        self.turn: dict[str, Any] | None = None
+        self.revision = 7
+        self.turn_ms = 0
+        self.status = canned.healthy()
+        self.done: list[str] = []
+        self.later: Callable[[], None] = lambda: None
+        daemon.answers.update(
+            GetStatus=lambda _: {"status": self.status},
+            History=lambda _: {"events": self._events(), "more": False, "trimmed": 0},
+            Txn=self._txn,
+            Drain=lambda _: self._note("drain"),
+            Undrain=lambda _: self._note("undrain"),
+        )
+
+    def _note(self, what: str) -> dict[str, str]:
+        self.done.append(what)
+        return {"name": "node1"}
+
+    def has_turn(self, node: str, minutes: float = 0, **fields: Any) -> None:
+        self.turn = {"node": node, "boot": "boot1", "drained": False} | fields
+        self.revision += 1
+        self.turn_ms = int((self.now - minutes * 60) * 1000)
+
+    def _events(self) -> list[dict[str, Any]]:
+        value = None if self.turn is None else canned.base64(json.dumps(self.turn).encode())
+        return [{"revision": self.revision, "value": value, "time_ms": self.turn_ms}]
+
+    def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
+        (compare,), (operation,) = asked["compare"], asked["then"]
+        succeeded = compare["modified"] == (0 if self.turn is None else self.revision)
+        if succeeded and "delete" in operation:
+            self.done.append("free")
+            self.turn = None
+        elif succeeded:
+            self.done.append("take")
+            value = json.loads(a2b_base64(operation["value"]))
+            self.has_turn(value.pop("node"), **value)
+        return {"succeeded": succeeded, "revision": self.revision, "failed": [], "results": []}
+
+    def time(self) -> float:
+        return self.now
+
+    def monotonic(self) -> float:
+        return self.now - NOON
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+        self.later()
+
+    def boot_id(self) -> str:
+        return self.boot
+
+    def needs_reboot(self) -> bool:
+        return self.needed
+
+    def try_lock(self) -> bool:
+        return self.alone
+
+    def is_installing(self) -> bool:
+        return self.installing
+
+    def allow_installing(self) -> None:
+        self._note("allow apt")
+
+    def inhibitors(self):
+        return json.dumps({"data": [self.inhibiting]})
+
+    def busy_services(self):
+        return self.services
+
+    def is_timer_enabled(self) -> bool:
+        return self.enabled
+
+    def failing_check(self) -> str | None:
+        self.done.append("check")
+        return self.check
+
+    def is_stopping(self) -> bool:
+        return self.stopping
+
+    def reboot(self) -> None:
+        if not self.reboots:
+            raise Failure("`systemctl reboot` has failed")
+        self.done.append("reboot")
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    cluster = Cluster(daemon)
+    monkeypatch.setattr(reboot, "RebootHost", lambda: cluster)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    return cluster
+
+
+def test_a_host_that_needs_it_takes_the_turn_is_drained_and_reboots(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    result = raftctl(*NEEDED)
+    assert (result.code, result.err) == (0, "")
+    assert cluster.done == ["take", "drain", "reboot"]
+    assert cluster.turn == {
+        "node": "node1",
+        "boot": "boot1",
+        "drained": False,
+        "since_ms": NOON * 1000,
+    }
+
+
+def test_after_the_reboot_the_turn_is_free_when_the_checks_succeed(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node1")
+    cluster.boot, cluster.needed = "boot2", False
+    cluster.check = "/etc/raftd/healthy.d/web exited with status 1"
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (1, ["check"])
+    assert "/etc/raftd/healthy.d/web exited with status 1: no other host may reboot" in result.err
+    cluster.check = None
+    assert raftctl(*NEEDED).code == 0
+    assert cluster.done[1:] == ["check", "undrain", "free"]
+
+
+def test_a_host_that_is_not_well_after_the_reboot_keeps_the_turn(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node1")
+    cluster.boot = "boot2"
+    cluster.status["members"][0]["problem"] = "the disk is full"
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, [])
+    assert "node1: the disk is full" in result.err
+
+
+@pytest.mark.parametrize("output", [(), ("-o", "json")])
+def test_a_pipe_receives_the_reason_during_the_wait(cluster, raftctl, output):
+    cluster.has_turn("node2")
+    received = []
+    cluster.later = lambda: received.append(sys.stdout.bytes.getvalue())
+    raftctl("reboot", "--wait", "10", *output)
+    assert b"node2 has had the turn" in received[0]
+
+
+def test_a_host_that_was_drained_before_stays_drained(cluster: Cluster, raftctl: Raftctl) -> None:
+    cluster.status["members"][0]["drained"] = True
+    raftctl(*NEEDED)
+    cluster.boot, cluster.needed = "boot2", False
+    raftctl(*NEEDED)
+    assert cluster.done == ["take", "drain", "reboot", "check", "free"]
+
+
+def test_nothing_happens_if_no_reboot_is_needed_or_at_another_time(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    result = raftctl(*NIGHTS)
+    assert (result.code, result.text, result.err) == (0, "", ""), "the timer says nothing"
+    assert "outside its maintenance window" in raftctl(*NIGHTS, terminal=True).text
+    cluster.needed = False
+    assert "this host does not need a reboot" in raftctl(*NEEDED, terminal=True).text
+    assert json.loads(raftctl(*NEEDED, "-o", "json").text)["event"] == "nothing"
+    assert cluster.done == []
+    cluster.needed = True
+    cluster.now += 14.5 * 3600
+    raftctl(*NIGHTS)
+    assert cluster.done == ["take", "drain", "reboot"]
+
+
+def test_a_turn_that_was_taken_but_not_used_is_given_back(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    """raftctl was killed, and now it is too late."""
+    cluster.has_turn("node1")
+    assert raftctl(*NIGHTS).code == 0
+    assert cluster.done == ["undrain", "free"]
+
+
+def test_a_turn_that_was_taken_but_not_used_is_used_if_there_is_time(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node1")
+    raftctl(*NEEDED)
+    assert cluster.done == ["drain", "reboot"]
+
+
+def test_the_timer_does_not_wait_for_the_turn_of_another_host(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node2")
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done, cluster.now) == (0, [], NOON)
+    assert result.text.startswith("node2 has had the turn to reboot since 2025-11-23T12:00:00Z: ")
+
+
+@pytest.mark.parametrize("needed", [True, False])
+def test_a_host_that_does_not_return_is_reported_by_all_others(
+    cluster: Cluster, raftctl: Raftctl, needed: bool
+) -> None:
+    cluster.needed = needed
+    cluster.status["members"][1] = canned.unknown("node2")
+    cluster.has_turn("node2", minutes=29)
+    assert raftctl(*NEEDED).code == 0
+    cluster.has_turn("node2", minutes=31)
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, [])
+    assert "it does not respond; run `raftctl kv delete raftd/reboot` to let other" in result.err
+
+
+def test_the_turn_of_a_host_that_is_no_longer_a_member_is_free(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node4", minutes=99)
+    raftctl(*NEEDED)
+    assert cluster.done == ["take", "drain", "reboot"]
+
+
+def test_without_this_host_there_would_be_no_quorum_so_it_does_not_reboot(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.status = canned.one_down()
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, [])
+    assert "cannot write without node1: no response from node3" in result.err
+    assert cluster.now >= NOON + 5, "it looks again until --timeout"
+    cluster.status = canned.no_quorum()
+    assert raftctl(*NEEDED).code == 6
+    assert cluster.done == []
+
+
+def test_a_host_that_fails_while_the_turn_is_taken_stops_the_reboot(
+    cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon
+) -> None:
+    take = daemon.answers["Txn"]
+
+    def fail(asked: dict[str, Any]) -> Any:
+        cluster.status = canned.one_down()
+        return take(asked)
+
+    daemon.answers["Txn"] = fail
+    assert raftctl(*NEEDED).code == 6
+    assert cluster.done == ["take", "undrain", "free"]
+
+
+def test_a_host_that_cannot_be_drained_or_rebooted_gives_the_turn_back(
+    cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon
+) -> None:
+    cluster.reboots = False
+    assert raftctl(*NEEDED).code == 1
+    assert cluster.done == ["take", "drain", "undrain", "free"]
+    cluster.done.clear()
+    daemon.answers["Drain"] = Error("io.raftd.Node.Refused", {"reason": "no other can lead"})
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, ["take", "undrain", "free"])
+    assert "no other can lead" in result.err
+
+
+@pytest.mark.parametrize("words", [NEEDED, ("reboot", "--wait", "0")])
+def test_a_host_whose_reboot_is_delayed_keeps_the_turn(
+    cluster: Cluster, raftctl: Raftctl, words: tuple[str, ...]
+) -> None:
+    """Services can delay it for half a minute, and meanwhile the timer looks again."""
+    cluster.needed = False
+    raftctl("reboot")
+    cluster.stopping = True
+    cluster.done.clear()
+    assert "this host is already rebooting" in "".join(map(str, raftctl(*words)))
+    assert cluster.done == []
+
+
+def test_a_host_that_reboots_although_that_seemed_to_fail_keeps_the_turn(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.reboots, cluster.stopping = False, True
+    assert raftctl(*NEEDED).code == 1
+    assert cluster.done == ["take", "drain"]
+
+
+def test_another_host_can_be_faster(cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon) -> None:
+    take = daemon.answers["Txn"]
+
+    def lose(asked: dict[str, Any]) -> Any:
+        cluster.has_turn("node2")
+        return take(asked)
+
+    daemon.answers["Txn"] = lose
+    assert raftctl(*NEEDED).code == 0
+    assert cluster.done == ["allow apt"], "it may have to wait for long"
+    assert cluster.turn is not None
+    assert cluster.turn["node"] == "node2"
+
+
+def test_the_timer_leaves_it_to_a_person_who_waits(cluster: Cluster, raftctl: Raftctl) -> None:
+    cluster.alone = False
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (0, [])
+    assert result.text == "another `raftctl reboot` is running on this host\n"
+
+
+def test_nothing_reboots_while_packages_are_installed(cluster: Cluster, raftctl: Raftctl) -> None:
+    cluster.installing = True
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (0, [])
+    assert "apt or dpkg" in result.text
+
+
+# by hand
+
+
+def test_a_person_waits_until_the_other_host_is_back(cluster: Cluster, raftctl: Raftctl) -> None:
+    cluster.needed = False
+    cluster.has_turn("node2")
+
+    def come_back() -> None:
+        if cluster.now > NOON + 60:
+            cluster.turn = None
+
+    cluster.later = come_back
+    result = raftctl("reboot")
+    assert (result.code, cluster.done) == (0, ["take", "drain", "reboot"])
+    assert result.text.count("node2 has had the turn to reboot") == 1
+
+
+def test_a_person_can_wait_for_a_limited_time(cluster: Cluster, raftctl: Raftctl) -> None:
+    cluster.has_turn("node2")
+    result = raftctl("reboot", "--wait", "1min")
+    assert (result.code, cluster.done, cluster.now) == (6, [], NOON + 60)
+    assert result.err.startswith("raftctl: refused: node2 has had the turn to reboot since")
+    assert raftctl("reboot", "--wait", "0").code == 6
+    assert cluster.now == NOON + 60
+    assert raftctl("reboot").code == 6
+    assert cluster.now > NOON + 30 * 60, "by then something is wrong"
+
+
+def test_by_hand_it_needs_the_timer_that_gives_the_turn_back(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.enabled = False
+    result = raftctl("reboot")
+    assert (result.code, cluster.done) == (6, [])
+    assert "systemctl enable --now raftd-reboot.timer" in result.err
+
+
+def test_only_root_may_reboot_but_everybody_may_look(
+    cluster: Cluster, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert (raftctl("reboot").code, raftctl(*NEEDED).code, cluster.done) == (7, 7, [])
+    assert raftctl("reboot", "--status").text == "no reboot is in progress\n"
+    assert json.loads(raftctl("reboot", "--status", "-o", "json").text) == {"turn": None}
+    cluster.has_turn("node2")
+    assert "since 2025-11-23T12:00:00Z: its node is healthy;" in raftctl("reboot", "--status").text
+    found = json.loads(raftctl("reboot", "--status", "-o", "json").text)
+    assert found == {"turn": {"node": "node2", "since_ms": int(NOON * 1000)}}
+
+
+def test_a_key_that_somebody_else_has_written_stops_all_reboots(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
+    cluster.has_turn("node2")
+    cluster.turn = {"until": "monday"}
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, [])
+    assert "`raftctl kv delete raftd/reboot`" in result.err
+
+
+# the window
+
+
+@pytest.mark.parametrize(
+    ("text", "inside", "outside"),
+    [
+        ("02:00-05:00", "02:00 04:59", "01:59 05:00 14:00"),
+        ("22:30-4:00", "22:30 00:00 03:59", "22:29 04:00 12:00"),
+        ("00:00-24:00", "00:00 12:00 23:59", ""),
+        ("never", "", "00:00 12:00"),
+    ],
+)
+def test_a_window_begins_with_its_first_minute_and_may_last_over_midnight(
+    text: str, inside: str, outside: str
+) -> None:
+    hours = window.parse(text)
+    for times, expected in ((inside, True), (outside, False)):
+        for each in times.split():
+            hour, minute = map(int, each.split(":"))
+            assert hours.contains((hour * 60 + minute) * 60) is expected, each
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["25:00-05:00", "02:00", "02:00-", "02:60-05:00", "02:00-02:00", "2-5", "24:01-05:00", ""],
+)
+def test_a_wrong_window_is_refused(cluster: Cluster, raftctl: Raftctl, text: str) -> None:
+    result = raftctl(*NEEDED, "--window", text)
+    assert (result.code, cluster.done) == (2, [])
+    assert f"{text!r} is not a time window such as 02:00-05:00, or never." in result.err
+
+
+def test_a_window_is_only_for_the_timer(raftctl: Raftctl) -> None:
+    assert raftctl("reboot", "--window", "02:00-05:00").code == 2
+
+
+# raftctl status
+
+
+def test_the_status_reports_a_host_that_keeps_the_turn(
+    cluster: Cluster, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("time.time_ns", lambda: int(NOON * 1e9))
+    cluster.has_turn("node2", minutes=29)
+    assert (raftctl("status", "--check").code, "Problems" in raftctl("status").text) == (0, False)
+    cluster.has_turn("node2", minutes=45)
+    warning = "has had the turn to reboot for 45 min, which blocks other hosts"
+    assert f"node2  {warning}\n" in raftctl("status").text
+    checked = raftctl("status", "--check")
+    assert (checked.code, checked.text) == (1, f"RAFTD WARNING: node2: {warning}\n")
+
+
+def test_the_age_of_a_turn_is_by_the_clocks_of_most_hosts(raftctl, cluster):
+    """This host's clock is a day ahead."""
+    cluster.now += 86_400
+    for member in cluster.status["members"]:
+        member["clock_ms"] = 0 if member["name"] == "node1" else -86_400_000
+    cluster.has_turn("node2", since_ms=int(NOON * 1000))
+    assert raftctl(*NEEDED).code == 0
+    cluster.turn = None
+    raftctl(*NEEDED)
+    assert cluster.turn["since_ms"] == NOON * 1000

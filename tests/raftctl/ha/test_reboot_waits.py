@@ -1,0 +1,54 @@
+"""What `raftctl reboot` waits for. tests/hosts/package/test_unfinished.py has the real systemd."""
+
+import pytest
+
+from raftd.ha.reboot import steps
+from tests.raftctl.ha import test_reboot
+from tests.raftctl.ha.test_reboot import NEEDED
+
+cluster = test_reboot.cluster
+JOB = "ExecCondition={ argv[]=raftctl once b --every 1h }\nId=b.service\nInvocationID=abc"
+
+
+@pytest.mark.parametrize(
+    ("what", "mode", "waits"),
+    [
+        ("sleep:shutdown", "block", True),
+        ("shutdown", "block-weak", True),
+        ("shutdown", "delay", False),
+        ("sleep", "block", False),
+    ],
+)
+def test_inhibitors(cluster, raftctl, what, mode, waits):
+    cluster.inhibiting = [[what, "burner", "a disc", mode, 0, 7]]
+    assert ('"burner" (process 7) inhibits' in raftctl(*NEEDED).text) == waits
+    assert cluster.done == ([] if waits else ["take", "drain", "reboot"])
+
+
+def test_a_job_that_begins_during_the_drain(cluster, raftctl, monkeypatch):
+    cluster.busy_services = lambda: JOB if "drain" in cluster.done else ""
+    assert "the job b.service is running on this host" in raftctl(*NEEDED).text
+    assert cluster.done == ["take", "drain", "undrain", "free", "allow apt"]
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    raftctl(*NEEDED)
+    assert cluster.done[-1] == "reboot", "a job does not wait for itself"
+
+
+def test_dpkg_after_an_interrupted_step(cluster, raftctl):
+    cluster.has_turn("node1")
+    cluster.installing = True
+    assert "dpkg" in raftctl(*NEEDED).text
+    assert cluster.done == ["undrain", "free", "allow apt"]
+
+
+def test_a_unit_that_needs_this_host(cluster, raftctl, monkeypatch):
+    monkeypatch.setattr(steps, "why_needed", lambda _, node: f"a.service is held on {node}")
+    assert (raftctl(*NEEDED).text, cluster.done) == ("a.service is held on node1\n", [])
+
+
+@pytest.mark.parametrize("blocks", [True, False])
+def test_only_findings_that_say_so_block(cluster, raftctl, blocks):
+    found = {"code": "any", "subject": "a.service", "cause": "is held", "blocks_reboot": blocks}
+    cluster.status["findings"] = [found]
+    assert ("a.service: is held" in raftctl(*NEEDED).text) == blocks
+    assert cluster.done == ([] if blocks else ["take", "drain", "reboot"])

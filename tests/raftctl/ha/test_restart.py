@@ -1,0 +1,90 @@
+"""`raftctl restart`: when a node restarts, and when it releases the turn."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import pytest
+
+from raftctl.commands.ha import restart
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local import files
+from raftd.ha.local.files import Files, Memory
+from tests.raftctl.ha.test_reboot import Cluster
+from tests.support import canned
+
+
+class Restarting(Cluster):
+    """The end of the lease deletes the turn."""
+
+    def __init__(self, daemon):
+        super().__init__(daemon)
+        self.starts = True
+        daemon.answers.update(
+            Grant={"lease": 9, "ttl_ms": 300_000, "until_ms": 0}, Revoke=self._revoke
+        )
+
+    def _revoke(self, asked):
+        self.done.append("free")
+        self.turn = None
+        return {"existed": True}
+
+    def restart(self, unit):
+        self.done.append(f"restart {unit}")
+        if not self.starts:
+            raise Failure(f"{unit} has not started again")
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon, monkeypatch, tmp_path):
+    cluster = Restarting(daemon)
+    monkeypatch.setattr(restart, "RebootHost", lambda: cluster)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(files, "TOP", str(tmp_path))
+    return cluster
+
+
+def test_a_node_restarts_after_the_turn_of_another_host(cluster, raftctl):
+    cluster.has_turn("node2", boot="")
+    assert raftctl("restart", "--wait", "10s").code == 6
+    assert cluster.done == []
+    cluster.later = lambda: setattr(cluster, "turn", None)
+    waits, restarted = map(json.loads, raftctl("restart", "-o", "json").text.splitlines())
+    assert "node2 has been restarting its node since" in waits["message"]
+    assert restarted["event"] == "restarted"
+    assert cluster.done == ["take", "restart raftd@node1", "free"]
+
+
+def test_a_node_that_the_cluster_needs_is_not_restarted(cluster, raftctl):
+    cluster.status = canned.one_down()
+    result = raftctl("restart")
+    assert (result.code, cluster.done) == (6, ["take", "free"])
+    assert "the cluster cannot write without node1" in result.err
+
+
+def test_a_node_that_does_not_come_back_keeps_the_turn(cluster, raftctl):
+    cluster.starts = False
+    assert (raftctl("restart").code, cluster.done) == (1, ["take", "restart raftd@node1"])
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "runs_here", "direct", "code"),
+    [(3, True, None, 6), (3, True, True, 0), (3, False, None, 0), (15, True, None, 0)],
+)
+def test_a_restart_does_not_cost_a_service_its_lock(
+    raftctl, daemon, tmp_path, ttl_s, runs_here, direct, code
+):
+    daemon.answers["List"] = {"leases": [{"id": 1, "direct": direct}]}
+    (tmp_path / "run/raftd-elect").mkdir(parents=True)
+    agent = Files("app.service")
+    agent.register()
+    agent.remember(Memory(1, 100.0, Margins(ttl_s)), permits=runs_here)
+    result = raftctl("restart")
+    assert (result.code, "raftctl drain" in result.err) == (code, bool(code))
+
+
+def test_only_root_can_restart_a_node(cluster, raftctl, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert (raftctl("restart").code, cluster.done) == (7, [])

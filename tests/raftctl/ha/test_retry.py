@@ -1,0 +1,85 @@
+"""Runs of a job that fail or are lost, and `raftctl once --retry`."""
+
+import json
+import subprocess
+
+import pytest
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.jobs import drop_in, losses
+from tests.raftctl.ha import test_once
+from tests.raftctl.ha.test_once import CLAIM, HOUR_MS
+from tests.raftd.client.answers import item
+from tests.support import canned
+
+clock, store = test_once.clock, test_once.store
+RETRY = (*CLAIM, "--retry", "2")
+
+
+def runs(raftctl):
+    return [*map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())]
+
+
+def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl, store):
+    for _ in range(3):
+        assert raftctl(*RETRY, "--", "false").code == 1
+        store.clock.ms += HOUR_MS // 4
+    skipped = raftctl(*RETRY, "--", "false")
+    assert skipped.code == 0
+    assert "that run failed (status 1). To repeat it, use --retry 3, or run `" in skipped.err
+    store.clock.ms += HOUR_MS // 4
+    assert raftctl(*RETRY, "--", "false").code == 1
+    assert raftctl(*RETRY, "--", "true").code == 0
+    assert raftctl(*RETRY, "--", "false") == (0, b"", "")
+    assert [run.get("retry", 0) for run in runs(raftctl)] == [1, 0, 2, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("member", "boot", "lost"),
+    [
+        ({}, ("same", 9), None),
+        ({}, ("earlier", 3), None),
+        ({}, ("later", 9), "node3 has rebooted"),
+        ({"reachable": False, "last_contact_ms": 14_000}, ("same", 3), None),
+        ({"reachable": False, "last_contact_ms": 15_000}, ("same", 3), "node3 does not respond"),
+        ({"name": "node4"}, ("same", 3), "node3 is no longer a member"),
+    ],
+)
+def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, daemon, member, boot, lost):
+    store.put(json.dumps({"run": "a", "every_ms": HOUR_MS, "boot": "same"}))
+    store.events[0]["node"] = "node3"
+    status = store.status({})
+    status["status"]["members"].append(canned.member("node3", clock_ms=0) | member)
+    key = item("raftd/boots/node3", boot[0]) | {"modified": boot[1]}
+    daemon.answers.update(GetStatus=status, Range={"items": [key], "more": False})
+    assert runs(raftctl)[0].get("lost") == lost
+    assert (f"lost: {lost}" in raftctl("jobs", "backup", columns=200).text) == bool(lost)
+    skipped = raftctl(*CLAIM)
+    assert (skipped.code, "was lost" in skipped.err) == (ExitCode.NOT_DUE, bool(lost))
+    assert raftctl(*RETRY).code == (0 if lost else ExitCode.NOT_DUE)
+    assert ("lost" in runs(raftctl)[-1]) == bool(lost)
+
+
+def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as waits:
+        process = f"{losses.this_process().split(':')[0]}:{waits.pid}"
+        record = {"run": "a", "every_ms": HOUR_MS, "boot": losses.this_boot(), "process": process}
+        store.put(json.dumps(record))
+        assert raftctl(*RETRY).code == ExitCode.NOT_DUE
+    assert runs(raftctl)[0]["lost"] == "its raftctl process has exited"
+
+
+def test_the_drop_in_has_the_retries_and_an_absolute_socket(raftctl, monkeypatch, tmp_path):
+    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/once.conf")
+    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: "loaded")
+    monkeypatch.chdir(tmp_path)
+    assert raftctl("--socket", "a b", *RETRY, "--install", "backup").code == 0
+    command = f"'--socket={tmp_path}/a b' once backup --every 1h --retry 2 ||"
+    assert command in (tmp_path / "once.conf").read_text()
+
+
+@pytest.mark.parametrize("odd", "\n\r\"'\\\udcff", ids=ascii)
+def test_a_socket_that_would_break_the_unit_file_is_refused(odd):
+    with pytest.raises(Failure, match="into a unit file"):
+        drop_in.install("backup.service", [f"--socket=/a{odd}b"])

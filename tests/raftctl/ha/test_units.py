@@ -1,0 +1,272 @@
+"""`raftctl units`, `raftctl units move`, and how `raftctl drain` moves units."""
+
+from __future__ import annotations
+
+import json
+from binascii import a2b_base64
+from typing import Any
+
+import pytest
+
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import Session
+from raftd.workloads.status import Status
+from tests.raftctl.conftest import Golden, Raftctl
+from tests.raftd.client.answers import base64
+from tests.support import canned
+from tests.support.fake_daemon import FakeDaemon, Parameters
+
+NOON_MS = 1_763_899_200_000
+
+
+class Cluster:
+    """A store with the candidates for units. app.service moves to node2 if an administrator wants
+    that."""
+
+    def __init__(self, daemon: FakeDaemon) -> None:
+        self.units = {
+            "app.service": [("node1", "runs"), ("node2", "waits")],
+            "db.service": [("node2", "has failed (exit-code)")],
+        }
+        self.keys: dict[str, str] = {}
+        self.arrives = "runs"
+        daemon.answers.update(
+            Locks=self.locks,
+            Range=self.range,
+            Put=self.put,
+            Delete=self.delete,
+            Drain=lambda asked: {"name": asked.get("name", "node1")},
+            Undrain=lambda asked: {"name": asked.get("name", "node1")},
+        )
+
+    def locks(self, _: Parameters) -> Parameters:
+        claims = [_claim("backup", "node3", "4711 backup", 0)]
+        for unit, candidates in self.units.items():
+            for before, (node, state) in enumerate(candidates):
+                claims.append(_claim(f"raftd/units/{unit}", node, state, before))
+        self._move()
+        return {"claims": claims}
+
+    def _move(self) -> None:
+        wanted = self.keys.pop("raftd/moves/app.service", None)
+        if wanted is not None or "raftd/drained/node1" in self.keys:
+            self.units["app.service"] = [("node2", self.arrives), ("node1", "waits")]
+
+    def range(self, asked: Parameters) -> Parameters:
+        prefix = a2b_base64(asked["prefix"]).decode()
+        items = [
+            canned.item(key.encode(), value.encode())
+            for key, value in self.keys.items()
+            if key.startswith(prefix)
+        ]
+        return {"items": items, "more": False}
+
+    def put(self, asked: Parameters) -> Parameters:
+        self.keys[a2b_base64(asked["key"]).decode()] = a2b_base64(asked["value"]).decode()
+        return {"revision": 42, "existed": False}
+
+    def delete(self, asked: Parameters) -> Parameters:
+        del self.keys[a2b_base64(asked["key"]).decode()]
+        return {"revision": 43, "deleted": 1}
+
+
+def _claim(lock: str, node: str, process: str, before: int) -> dict[str, Any]:
+    return {
+        "lock": base64(lock),
+        "lease": int(node[-1]),
+        "token": 42 + before,
+        "before": before,
+        "since_ms": NOON_MS,
+        "node": node,
+        "uid": 0,
+        "process": base64(process),
+        "closed": None,
+    }
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setattr(survey, "POLL_S", 0.0)
+    return Cluster(daemon)
+
+
+def test_a_table_shows_who_runs_a_unit_and_who_is_next(raftctl: Raftctl, golden: Golden) -> None:
+    golden.check("units", raftctl("units", columns=100).text, columns=100)
+    app, db = map(json.loads, raftctl("units", "-o", "json").text.splitlines())
+    assert (app["unit"], app["node"], app["next"]) == ("app.service", "node1", "node2")
+    assert (db["state"], db["next"]) == ("has failed (exit-code)", None)
+
+
+def test_a_standby_that_has_just_failed_is_named(raftctl, cluster):
+    cluster.units = {"app.service": [("node1", "runs"), ("node2", "has failed (signal)")]}
+    _, row, hint = raftctl("units").text.splitlines()
+    assert (row.split()[-1], hint) == ("nobody", "app.service on node2 has failed (signal)")
+
+
+def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, daemon):
+    cause = "its agent has failed on node1: it is masked"
+    found = [{"code": "agent-failed", "subject": "web.service", "cause": cause}]
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
+    lines = raftctl("units", columns=100).text.splitlines()
+    assert lines[3].split() == ["web.service", "-", "no", "agent", "-", "nobody"]
+    assert f"web.service: {cause}" in lines
+    app, _, web = map(json.loads, raftctl("units", "-o", "json").text.splitlines())
+    assert (app["failed_agents"], web["failed_agents"], web["node"]) == (None, cause, "")
+
+
+def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
+    cluster.units = {}
+    assert (
+        raftctl("units").text
+        == "no elected services: no raftd-elect@UNIT agent has requested a lock\n"
+    )
+
+
+@pytest.mark.parametrize("name", ["app", "app.service"])
+def test_a_move_ends_when_the_node_runs_the_unit(raftctl: Raftctl, name: str) -> None:
+    assert raftctl("units", "move", name, "node2").text == "node2 runs app.service\n"
+    again = json.loads(raftctl("units", "move", name, "node2", "-o", "json").text)
+    assert again == {"unit": "app.service", "node": "node2", "before": "node2"}
+
+
+def test_a_move_says_if_the_node_could_not_run_the_unit(raftctl: Raftctl, cluster: Cluster) -> None:
+    cluster.arrives = "has failed (exit-code)"
+    result = raftctl("units", "move", "app", "node2")
+    assert (result.code, "node2 does not run app.service" in result.err) == (1, True)
+
+
+def test_a_unit_that_has_failed_where_it_should_run_does_not_run(raftctl: Raftctl) -> None:
+    result = raftctl("units", "move", "db", "node2")
+    assert (result.code, "node2 does not run db.service" in result.err) == (1, True)
+
+
+@pytest.mark.parametrize(
+    "unit, node, code, sentence",
+    [
+        ("none", "node2", 5, "no host runs none.service"),
+        ("app", "node9", 5, 'member "node9" does not exist'),
+        ("app", "node3", 6, "node3 cannot run app.service: enable raftd-elect@app there"),
+        ("db", "node1", 6, "node1 cannot run db.service"),
+        (
+            "app.timer",
+            "node2",
+            2,
+            "app.timer is not a service: specify the service that the timer starts",
+        ),
+        ("app", "node2", 6, "node2 is drained: first run `raftctl undrain node2`"),
+    ],
+)
+def test_a_move_that_is_impossible_changes_nothing(
+    raftctl: Raftctl, cluster: Cluster, unit: str, node: str, code: int, sentence: str
+) -> None:
+    cluster.keys["raftd/drained/node2"] = ""
+    result = raftctl("units", "move", unit, node)
+    assert (result.code, sentence in result.err) == (code, True), result.err
+    assert list(cluster.keys) == ["raftd/drained/node2"]
+
+
+def test_a_move_to_a_host_that_is_off_names_the_real_reason(
+    raftctl: Raftctl, daemon: FakeDaemon
+) -> None:
+    daemon.answers["GetStatus"] = {"status": canned.one_down()}
+    result = raftctl("units", "move", "app", "node3")
+    assert result.code == 6
+    assert "node3 cannot run app.service: it does not respond" in result.err
+
+
+def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: Cluster) -> None:
+    cluster.units["db.service"] = [("node1", "runs")]
+    assert raftctl("drain").text.splitlines() == [
+        "node1 is drained: it is not the leader",
+        "app.service runs on node2",
+        "db.service stays on node1, because no other node can run it",
+    ]
+    assert raftctl("undrain").text == "node1 is no longer drained\n"
+    assert cluster.keys == {}
+
+
+def test_a_drain_names_a_unit_that_has_left_before_the_node_answers(raftctl, cluster, daemon):
+    def drain(_):
+        cluster.units["app.service"] = [("node2", "runs"), ("node1", "waits")]
+        return {"name": "node1"}
+
+    daemon.answers["Drain"] = drain
+    assert "app.service runs on node2" in raftctl("drain").text
+
+
+def test_an_undrain_writes_nothing_if_only_a_longer_name_is_drained(
+    raftctl: Raftctl, cluster: Cluster, daemon: FakeDaemon
+) -> None:
+    cluster.keys["raftd/drained/node10"] = ""
+    assert raftctl("undrain", "node1").code == 0
+    assert not daemon.asked("Delete")
+
+
+def test_a_cluster_without_units_needs_no_quorum_for_a_drain(
+    raftctl: Raftctl, cluster: Cluster, daemon: FakeDaemon
+) -> None:
+    cluster.units = {}
+    drained = raftctl("drain", "-o", "json")
+    assert json.loads(drained.text) == {"name": "node1", "drained": True, "units": []}
+    assert raftctl("undrain").code == 0
+    assert not daemon.asked("Put") + daemon.asked("Delete")
+    assert all(asked["stale"] for asked in daemon.asked("Locks") + daemon.asked("Range"))
+
+
+def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
+    queue = [("node1", Status.HELD_SILENT), ("node2", "waits"), ("node1", Status.HELD_STOPPED)]
+    cluster.units = {"app.service": queue, "part.service": [("node1", f"{Status.PART}app.service")]}
+    found = json.loads(raftctl("units", "-o", "json").text)
+    assert (found["state"], found["held"]) == (Status.HELD_STOPPED, True)
+    assert found["standbys"] == [{"node": "node2", "state": "waits", "works": True}]
+    result = raftctl("units", "move", "app", "node2")
+    assert (result.code, "first run `raftctl units resume" in result.err) == (6, True)
+
+
+@pytest.mark.parametrize(
+    "states, words",
+    [
+        (["runs", Status.UNFIT, "waits"], "None"),
+        (["runs", Status.UNFIT, f"{Status.BROKEN}could not start"], "no eligible standby"),
+        (["runs"], "no eligible standby"),
+        (["could not start", Status.UNFIT], "None"),
+        ([Status.HELD_SILENT, "waits"], "is in maintenance mode on node1"),
+    ],
+)
+def test_a_host_is_needed_for_a_unit_that_is_held_or_works_only_there(cluster, states, words):
+    cluster.units = {"app.service": [(f"node{n}", state) for n, state in enumerate(states, 1)]}
+    session = Session()
+    assert words in str(survey.why_needed(session, "node1"))
+    assert survey.why_needed(session, "node2") is None
+    session.close()
+
+
+def test_reset_failed_overwrites_only_the_entries_of_failed_hosts(raftctl, cluster, daemon):
+    asked, done = [], {"succeeded": True, "revision": 1, "failed": [], "results": []}
+    daemon.answers["Txn"] = lambda txn: asked.append(txn) or done
+    states = ("runs", "is broken: has failed", "is broken: cannot start: eth1 is down")
+    cluster.units = {"app.service": [(f"node{n}", each) for n, each in enumerate(states, 1)]}
+    assert raftctl("units", "reset-failed", "app", "node3").text.startswith("no failure")
+    assert raftctl("units", "reset-failed", "app", "node9").code == 5
+    assert raftctl("units", "reset-failed", "other").code == 5
+    assert not asked
+    printed = json.loads(raftctl("units", "reset-failed", "app", "-o", "json").text)
+    assert printed == {"unit": "app.service", "reset": ["node2"]}
+    assert base64("raftd/units/app.service/2") in json.dumps(asked)
+
+
+@pytest.mark.parametrize(
+    ("word", "unit"),
+    [
+        ("192.0.2.10", "raftd-address@192.0.2.10-24.service"),
+        ("192.0.2.10/24", "raftd-address@192.0.2.10-24.service"),
+        ("2001:DB8:0::10", "app.service"),
+        ("192.0.2.1", None),
+    ],
+)
+def test_an_ip_address_stands_for_its_set(raftctl, cluster, word, unit):
+    cluster.units["raftd-address@192.0.2.10-24.service"] = [("node1", "runs")]
+    report = {"units": ["app.service", "raftd-address@2001:db8::10-64.service"]}
+    cluster.keys["raftd/agents/app.service/1.json"] = json.dumps(report)
+    done = raftctl("units", "move", word, "node1")
+    assert (done.code, done.text) == ((0, f"node1 runs {unit}\n") if unit else (5, ""))

@@ -1,0 +1,151 @@
+"""`raftctl units prefer` and `forget`, and what `members remove` does about units."""
+
+import json
+from binascii import a2b_base64
+
+import pytest
+
+from raftctl.commands.cluster import members_units
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.cluster import survey
+from raftd.workloads import preferences
+from raftd.workloads.preferences import Preference
+from raftd.workloads.status import Status
+from tests.raftctl.cluster.test_members import report
+from tests.raftctl.ha.test_units import Cluster
+from tests.support import canned
+from tests.support.fake_daemon import Error
+
+KEY = "raftd/preferences/app.service"
+PREFER = ("units", "prefer", "app")
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon, monkeypatch):
+    def text(data):
+        return a2b_base64(data).decode()
+
+    def txn(asked):
+        for each in asked["then"]:
+            if "put" in each:
+                cluster.keys[text(each["put"])] = text(each["value"])
+            else:
+                cluster.keys.pop(text(each["delete"]), None)
+        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
+
+    monkeypatch.setattr(survey, "POLL_S", 0.0)
+    cluster = Cluster(daemon)
+    daemon.answers["Txn"] = txn
+    return cluster
+
+
+def listed(raftctl):
+    return json.loads(raftctl("units", "-o", "json").text.splitlines()[0])
+
+
+def test_a_preference_decides_who_is_next(raftctl, cluster):
+    said = raftctl(*PREFER, "node3", "node1", "--return-after", "5m").text.splitlines()
+    assert said == [
+        "app.service prefers node3, then node1; it fails back after 5 min",
+        "raftd-elect@app is not currently running on node3",
+    ]
+    assert preferences.decode(cluster.keys[KEY]) == Preference(("node3", "node1"), 300_000)
+    cluster.units["app.service"].append(("node3", "waits"))
+    assert listed(raftctl)["next"] == "node3"
+    changes = [json.loads(raftctl(*PREFER, "--none", "-o", "json").text) for _ in range(2)]
+    assert [each["changed"] for each in changes] == [True, False]
+    assert (cluster.keys, listed(raftctl)["next"]) == ({}, "node2")
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        (("app",), 2),
+        (("app", "node1", "--none"), 2),
+        (("app", "node1", "node1"), 2),
+        (("app", "node1", "--return-after", "soon"), 2),
+        (("app", "node9"), 5),
+        (("no-such-unit", "node1"), 5),
+    ],
+)
+def test_a_wrong_preference_is_not_stored(raftctl, cluster, words, code):
+    assert (raftctl("units", "prefer", *words).code, cluster.keys) == (code, {})
+
+
+def test_a_move_suspends_the_return_until_the_next_preference(raftctl, cluster):
+    raftctl(*PREFER, "node1", "--return-after", "90s")
+    again = "raftctl units prefer app.service node1 --return-after 90s"
+    assert again in raftctl("units", "move", "app", "node2").text
+    assert again in raftctl("units").text
+    assert not preferences.decode(cluster.keys[KEY]).returns
+    raftctl(*again.split()[1:])
+    assert preferences.decode(cluster.keys[KEY]).returns
+
+
+def test_a_standby_that_cannot_start_is_none(raftctl, cluster):
+    cluster.units["app.service"][1] = ("node2", f"{Status.CANNOT_START}app.service is masked")
+    assert listed(raftctl)["next"] is None
+    result = raftctl("units", "move", "app", "node2")
+    assert (result.code, "masked" in result.err, cluster.keys) == (6, True, {})
+
+
+@pytest.mark.parametrize("words", [("units", "move", "app", "node2"), ("drain", "node1")])
+def test_nobody_waits_for_ever_for_a_holder_with_a_full_disk(
+    raftctl, daemon, cluster, monkeypatch, words
+):
+    monkeypatch.setattr(survey, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(cluster, "_move", lambda: None)
+    members = [canned.member("node1", problem="its disk is full")]
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
+    result = raftctl(*words)
+    assert (result.code, "its disk is full" in result.err) == (ExitCode.OUTCOME_UNKNOWN, True)
+
+
+def test_only_a_unit_without_agents_is_forgotten(raftctl, cluster):
+    cluster.keys = {KEY: "{}", "raftd/services/app.service": "{}", "raftd/services/db.service": ""}
+    refused = raftctl("units", "forget", "app")
+    assert (refused.code, "raftd-elect@app` on node1, node2" in refused.err) == (6, True)
+    del cluster.units["app.service"]
+    assert [raftctl("units", "forget", "app").code for _ in range(2)] == [0, 5]
+    assert list(cluster.keys) == ["raftd/services/db.service"]
+
+
+@pytest.fixture
+def removals(daemon, cluster):
+    """Who had app.service at each removal."""
+    done = []
+
+    def change(asked):
+        if asked.get("dry_run"):
+            return report()
+        done.append(cluster.units["app.service"][0][0])
+        return report(index=17)
+
+    daemon.answers["ChangeMembers"] = change
+    return done
+
+
+def test_units_move_before_their_member_is_removed(raftctl, cluster, removals):
+    cluster.units["held.service"] = [("node1", Status.HELD_SILENT), ("node2", "waits")]
+    cluster.units["alone.service"] = [("node1", "runs")]
+    assert "app.service is on node1" in raftctl("members", "remove", "node1", "--dry-run").text
+    assert (cluster.keys, removals) == ({}, [])
+    said = raftctl("members", "remove", "node1").text
+    assert removals == ["node2"]
+    assert "app.service has moved to node2" in said
+    assert "alone.service stays on node1" in said
+    assert "`raftctl units resume --force held.service`" in said
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_unit_that_does_not_move_prevents_no_removal(
+    raftctl, daemon, cluster, removals, monkeypatch, fails
+):
+    monkeypatch.setattr(members_units, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(cluster, "_move", lambda: None)
+    if fails:
+        daemon.answers["Txn"] = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
+    result = raftctl("members", "remove", "node1", "-o", "json")
+    assert (result.code, removals) == (0, ["node1"])
+    stays = {"unit": "app.service", "node": "node1", "state": "runs"}
+    assert json.loads(result.text)["units"] == [stays]

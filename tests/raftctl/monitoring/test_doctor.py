@@ -1,0 +1,68 @@
+"""`raftctl doctor`, and how `status` and its check use the daemon's findings."""
+
+import json
+import sys
+
+import pytest
+
+from raftd.ha.cluster import findings
+from tests.support import canned
+from tests.support.fake_daemon import SILENCE
+
+JOB = findings.make("job-failed", "warning", "a\x1b[2J", "it failed", "journalctl", "node2")
+DOWN = findings.make("service-down", "critical", "web.service", "runs nowhere", "raftctl units")
+BLIND = findings.make("not-ready", "warning", "node1", "cannot serve clients", "raftctl doctor")
+
+
+@pytest.mark.parametrize(
+    ("found", "code", "words"),
+    [
+        ([], 0, "No findings on node1, node2, node3.\n"),
+        ([JOB], 1, "  it failed\n  Next, on node2: journalctl\n"),
+        ([DOWN, JOB], 2, "CRITICAL service-down web.service\n"),
+        ([JOB, BLIND], 3, "\nThe state of services and jobs is unknown. "),
+        ([DOWN, BLIND], 2, "WARNING not-ready node1\n"),
+    ],
+)
+def test_all_commands_show_the_same_list(daemon, raftctl, found, code, words):
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
+    shown = [raftctl("doctor"), raftctl("status", "--check"), raftctl("status")]
+    assert [each.code for each in shown] == [code, code, 0]
+    assert words in shown[0].text
+    for each in shown:
+        assert "\x1b" not in each.text
+        assert not found or found[0]["cause"] in each.text
+    assert json.loads(raftctl("doctor", "-o", "json").out)["findings"] == found
+
+
+def codes(raftctl, *words, timeout="20"):
+    result = raftctl("--timeout", timeout, "doctor", "-o", "json", *words)
+    assert result.code == 2
+    return [each["code"] for each in json.loads(result.out)["findings"]]
+
+
+def test_a_daemon_of_the_earlier_release(daemon, raftctl):
+    daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
+    assert codes(raftctl) == ["no-quorum", "member-problem", "member-down", "member-down"]
+
+
+def test_a_frozen_daemon(daemon, raftctl):
+    daemon.answers["GetStatus"] = SILENCE
+    assert codes(raftctl, "--config", "node1.toml", timeout="0.5") == ["node-silent"]
+
+
+@pytest.mark.system
+def test_without_a_daemon_it_checks_the_files(raftctl, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "argv", [sys.executable])
+    assert raftctl("doctor").code == 3
+    file, data = tmp_path / "etc/node1.toml", tmp_path / "my data"
+    file.parent.mkdir()
+    file.write_text("priority = [")
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    assert codes(raftctl) == ["config-invalid", "node-down"]
+    file.write_text(f'data_dir = "{data}"\nsocket = "/run/s"\n[members]\nnode1 = "ipc:///run/p"')
+    (data / "wal").mkdir(parents=True)
+    (data / "wal/junk").touch()
+    assert codes(raftctl) == ["data-damaged", "node-down"]
+    monkeypatch.setattr("os.geteuid", lambda: 4242)
+    assert codes(raftctl) == ["not-checked", "node-down"]

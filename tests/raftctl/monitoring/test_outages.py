@@ -1,0 +1,191 @@
+"""Compares the outages in `raftctl events` and `raftctl explain` with the true ones."""
+
+from __future__ import annotations
+
+import json
+import random
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+from raftctl.diagnosis.explain import outages
+from raftctl.diagnosis.explain.causes import Cause
+from raftctl.diagnosis.explain.leaders import LeaderChange
+from raftctl.diagnosis.explain.records import Records
+from raftd.errors import CallFailed
+from raftd.ha.cluster.encoding import wire
+from raftd.workloads.keys import UNITS
+from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
+from tests.raftd.ha.agent.elections import UNIT, make_world
+from tests.raftd.ha.agent.elections_nodes import ADMIN
+from tests.raftd.ha.agent.test_election import wish
+from tests.raftd.ha.agent.test_election_care import hold, resume, three
+from tests.raftd.ha.agent.test_election_faults import seeds
+
+__all__ = ["make_world", "three"]
+
+SLACK_S = 2.5
+"""An agent looks at its units and writes its report about once a second."""
+SLOW_STOP_S = 3
+"""If somebody else stops the unit, the agent may notice that only at the end of the stop."""
+
+
+class Truth:
+    """Records when the unit is active on no host, by the clock of the log entries."""
+
+    def __init__(self, world):
+        self.gaps = []
+        self._world, check = world, world.check
+        self._clock = world.nodes.cluster["node3"].node.core.wall_clock
+        world.check = lambda: (check(), self._look())
+
+    def _look(self):
+        is_up = any(each.state == "active" for each in self._world.machines.values())
+        is_open = bool(self.gaps) and self.gaps[-1][1] is None
+        if is_up and is_open:
+            self.gaps[-1][1] = self._clock()
+        elif not is_up and not is_open:
+            self.gaps.append([self._clock(), None])
+
+
+def shown(world, monkeypatch):
+    async def read(key):
+        store = world.nodes._api.store
+        found = await store.history(key.encode(), prefix=True, limit=1000, stale=True, **ADMIN)
+        assert not found.more
+        return found.events
+
+    def history(_session, key, *, prefix):
+        for each in world.do(partial(read, key)):
+            value = None if each.value is None else wire(each.value)
+            common = {"revision": each.revision, "time_ms": each.time_ms, "node": each.node}
+            yield common | {"key": wire(each.key), "value": value}
+
+    monkeypatch.setattr(outages, "history", history)
+    return outages.outages(None, UNIT, Records([]), is_elected=True)
+
+
+def faults(world, chance):
+    """Each begins while one host serves. node3 stays connected, so that it remains the leader."""
+    holder = world[world.running()[0]]
+    other = world[chance.choice(sorted(set(world.machines) - {holder.name}))]
+
+    def restart():
+        holder.end("success")
+        holder.start()
+
+    def stop_all_agents():
+        for each in world.machines.values():
+            each.stop_elect()
+        world.run(chance.uniform(10, 60))
+        holder.elect()  # the service returns to the same host
+
+    def stop_in_maintenance_mode():
+        hold(world, holder.name)
+        world.run(5)
+        holder.stop()
+        world.run(chance.uniform(3, 20))
+        resume(world)
+
+    def replace_agent_in_maintenance_mode():
+        hold(world, holder.name)
+        world.run(5)
+        holder.stop_elect()
+        world.run(20)
+        holder.elect()
+        world.run(5)
+        resume(world)
+
+    return [
+        *[restart, stop_all_agents, stop_in_maintenance_mode, holder.stop_elect],
+        lambda: holder.end("signal"),
+        lambda: wish(world, other.name),
+        *[holder.power_off, holder.cut] * (holder.name != "node3"),
+        *[holder.kill_elect, other.kill_elect, other.stop_elect, replace_agent_in_maintenance_mode],
+    ]
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_the_outages_are_those_that_happened(three, monkeypatch, seed):
+    chance, world = random.Random(seed), three()
+    truth = Truth(world)
+    for _ in range(10):
+        for each in world.machines.values():
+            each.start_s, each.stop_s = chance.uniform(1.5, 8), chance.choice((0.1, SLOW_STOP_S))
+        with suppress(CallFailed):
+            chance.choice(faults(world, chance))()
+        world.run(35)
+        for each in world.machines.values():
+            each.heal()
+            each.elect()
+        world.run(chance.uniform(30, 40))
+    for each in world.machines.values():
+        each.stop_elect()
+    world.run(10)
+    found = shown(world, monkeypatch)
+    assert len(found) == len(truth.gaps) > 3
+    for outage, (start, end) in zip(found, truth.gaps, strict=True):
+        assert outage.earliest_ms / 1000 - SLOW_STOP_S - SLACK_S <= start
+        assert start <= outage.start_ms / 1000 + SLACK_S
+        assert (end and pytest.approx(end, abs=SLACK_S)) == (outage.end_ms and outage.end_ms / 1000)
+
+
+def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raftctl):
+    states = ("runs", "has failed (signal)", "waits", "runs", "is held, and stopped")
+    serve(daemon, FIRST, *((f"{LOCK}/1", "a", each) for each in states))
+    listed = [json.loads(line) for line in raftctl("events", "-o", "json").text.splitlines()]
+    past, ongoing = (each["outage"] for each in listed if each["kind"] == "outage")
+    times = {"earliest_ms": 3000, "start_ms": 3000, "end_ms": 5000, "duration_ms": 2000}
+    assert past == {"previous": "a", "node": "a", **times}
+    assert (ongoing["start_ms"], ongoing["end_ms"]) == (6000, None)
+    recent = raftctl("events", "--since", "1h", columns=200).text
+    assert "web.service was down from 1970-01-01T00:00:06Z (ongoing), for" in recent
+    assert len(recent.splitlines()) == 1
+    explained = raftctl("explain", "web", columns=200).text
+    assert "from 1970-01-01T00:00:03Z until 1970-01-01T00:00:05Z, for 2.0 s" in explained
+    assert "(ongoing)" in explained
+
+
+def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
+    """Describe an outage on node a, whose lease expires at 9,000 s. It is over one second later."""
+
+    def history(_session, key, *, prefix):
+        changes = [(1, "1", "runs"), (9_000_000, "1", None), (9_001_000, "2", "runs")]
+        for time_ms, lease, value in reversed(changes) if key.startswith(UNITS) else ():
+            common = {"revision": time_ms, "time_ms": time_ms, "node": "a"}
+            yield common | {
+                "key": wire(f"{key}{lease}".encode()),
+                "value": value and wire(value.encode()),
+            }
+
+    monkeypatch.setattr(outages, "history", history)
+    monkeypatch.setattr(outages.leaders, "changes", lambda _: elections)
+    records = Records([{"node": "b", "events": events}])
+    (found,) = outages.outages(None, unit, records, is_elected=True)
+    return found.in_words(0)
+
+
+@pytest.mark.parametrize(
+    ("cause", "no_writes_ms", "words"),
+    [
+        ("no-quorum", 0, "for 1.0 s to 19 s"),
+        ("no-quorum", 3_600_000, "for 59 min 47 s to 1 h"),
+        ("no-quorum", None, "for at least 1.0 s"),
+        ("disk-slow", 3_600_000, "for 1.0 s to 1 h"),  # the voters may have renewed the lease
+    ],
+)
+def test_an_unrecorded_stop_includes_the_time_without_a_leader(
+    monkeypatch, cause, no_writes_ms, words
+):
+    election = LeaderChange(2, "b", 8_999_000, "c", 1, Cause(cause, ("c",), ""), no_writes_ms)
+    assert words in unrecorded_stop(monkeypatch, elections=[election])
+
+
+@pytest.mark.parametrize(
+    ("start_ms", "words"), [(8_980_000, "for 1.0 s to 5.4 s"), (8_988_000, "for 1.0 s to 15 s")]
+)
+def test_an_unrecorded_stop_of_an_address_includes_a_grace_period(monkeypatch, start_ms, words):
+    events = [{"kind": "started", "time_ms": start_ms, "term": 1}]
+    unit = "raftd-address@192.0.2.10-24.service"
+    assert words in unrecorded_stop(monkeypatch, unit, events=events)

@@ -1,0 +1,184 @@
+"""`raftctl kv history` and `raftctl kv revert`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.raftctl.conftest import Golden, Raftctl
+from tests.support import canned
+from tests.support.canned import base64
+from tests.support.fake_daemon import Error, FakeDaemon
+
+K = base64(b"app/mode")
+TRIMMED = Error("io.raftd.KV.Trimmed", {"first": 5})
+
+
+def event(revision: int, value: bytes | None, version: int, **fields: Any) -> dict[str, Any]:
+    return {
+        "revision": revision,
+        "key": K,
+        "value": None if value is None else base64(value),
+        "created": 3,
+        "version": version,
+        "lease": None,
+        "uid": 424242,
+        "node": "node1",
+        "time_ms": canned.LEADER_SINCE_MS + revision * 61_234,
+    } | fields
+
+
+VALUES = {12: b"mode = blue\nsize = 3\n", 7: b"mode = green\nsize = 3\n", 3: b"mode = green\n"}
+EVENTS = [
+    event(15, None, 0),
+    event(12, VALUES[12], 3),
+    event(7, VALUES[7], 2),
+    event(3, VALUES[3], 1),
+]
+
+
+def then(asked: dict[str, Any]) -> Any:
+    """The newest version that was there at the revision."""
+    found = [value for revision, value in VALUES.items() if revision <= asked["revision"]]
+    return {"items": [canned.item(b"app/mode", found[0])], "more": False, "revision": 1}
+
+
+@pytest.fixture(autouse=True)
+def _events(daemon: FakeDaemon) -> None:
+    daemon.answers["History"] = {"events": EVENTS, "more": False, "trimmed": 0}
+    daemon.answers["Range"] = then
+
+
+def test_a_table(daemon: FakeDaemon, raftctl: Raftctl, golden: Golden) -> None:
+    golden.check("kv_history", raftctl("kv", "history", "app/mode").text, columns=110)
+    asked = {"key": K, "prefix": False, "limit": 20, "timeout_ms": 4500}
+    assert daemon.asked("History") == [asked]
+    for words, key in ((("app/",), b"app/"), (("app", "--prefix"), b"app")):
+        assert raftctl("kv", "history", *words, "-n", "5").code == 0
+        expected = asked | {"key": base64(key), "prefix": True, "limit": 5}
+        assert daemon.asked("History")[-1] == expected
+
+
+def test_differences(daemon: FakeDaemon, raftctl: Raftctl, golden: Golden) -> None:
+    golden.check("kv_history_patch", raftctl("kv", "history", "-p", "app/mode").text, columns=110)
+    assert [asked["revision"] for asked in daemon.asked("Range")] == [14, 11, 6]
+
+
+def test_differences_that_cannot_be_shown(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    daemon.answers["History"] = {"events": [event(9, b"\xff", 2)], "more": False, "trimmed": 9}
+    assert "  (not text: 22 B before, 1 B now)\n" in raftctl("kv", "history", "-p", "k").text
+    daemon.answers["Range"] = TRIMMED
+    assert "(the previous value is no longer available)" in raftctl("kv", "history", "-p", "k").text
+    daemon.answers["Range"] = Error("io.raftd.KV.NoQuorum", {"reason": "because"})
+    assert raftctl("kv", "history", "-p", "k").code == 4
+
+
+def test_a_remote_client_is_named(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    daemon.answers["History"]["events"] = [event(9, b"", 1, uid=2**32 - 1, client="patroni")]
+    assert "client:patroni@node1" in raftctl("kv", "history", "k").text
+    assert json.loads(raftctl("kv", "history", "k", "-o", "json").text)["client"] == "patroni"
+
+
+def test_json(raftctl: Raftctl) -> None:
+    lines = raftctl("kv", "history", "app/mode", "-p", "-o", "json").text.splitlines()
+    first, second, *_, last = map(json.loads, lines)
+    assert (first["change"], "value" in first, first["before"]) == (
+        "deleted",
+        False,
+        VALUES[12].decode(),
+    )
+    assert second == {
+        "key": "app/mode",
+        "value": VALUES[12].decode(),
+        "change": "changed",
+        "revision": 12,
+        "created": 3,
+        "version": 3,
+        "uid": 424242,
+        "node": "node1",
+        "time_ms": EVENTS[1]["time_ms"],
+        "before": VALUES[7].decode(),
+    }
+    assert (last["change"], "before" in last) == ("new", False)
+
+
+def test_a_key_that_was_deleted_with_its_lease(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    events = [event(9, None, 0, lease=7), event(7, b"v", 1, lease=6)]
+    daemon.answers["History"] = {"events": events, "more": False, "trimmed": 0}
+    _, ended, new = raftctl("kv", "history", "k").text.splitlines()
+    assert "  lease 7 ended  app/mode" in ended
+    assert "  new            app/mode  v" in new
+    found = json.loads(raftctl("kv", "history", "k", "-o", "json").text.splitlines()[0])
+    assert (found["change"], found["lease"]) == ("deleted", 7)
+
+
+def test_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    """All changes of one revision come together, so an answer may have more than was asked for."""
+
+    def answer(asked: dict[str, Any]) -> Any:
+        last = asked.get("before", 3001)
+        first = max(0, last - asked["limit"] - 1)
+        events = [event(number, b"", 2) for number in range(last - 1, first, -1)]
+        return {"events": events, "more": first > 0, "trimmed": 0}
+
+    daemon.answers["History"] = answer
+    lines = raftctl("kv", "history", "app/", "-n", "2500", "-o", "json").text.splitlines()
+    assert [json.loads(line)["revision"] for line in lines] == list(range(3000, 500, -1))
+    assert [asked["limit"] for asked in daemon.asked("History")] == [1000, 1000, 500]
+
+
+def test_a_key_without_history(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    daemon.answers["History"] = {"events": [], "more": False, "trimmed": 0}
+    result = raftctl("kv", "history", "k")
+    assert (result.code, result.err) == (5, 'raftctl: no change of the key "k" is recorded\n')
+    assert raftctl("kv", "history", "k/").code == 0
+
+
+def test_revert(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    now = {"items": [canned.item(b"app/mode", b"now", 15)], "more": False, "revision": 15}
+    daemon.answers["Range"] = lambda asked: then(asked) if "revision" in asked else now
+    result = raftctl("kv", "revert", "app/mode", "--to", "8")
+    assert (result.code, result.text) == (0, "revision 44 (reverted)\n")
+    assert daemon.asked("Txn") == [
+        {
+            "compare": [{"key": K, "modified": 15}],
+            "then": [{"put": K, "value": base64(VALUES[7])}],
+            "timeout_ms": 4500,
+        }
+    ]
+    assert json.loads(raftctl("kv", "revert", "app/mode", "--to", "8", "-o", "json").out) == {
+        "revision": 44,
+        "changed": True,
+    }
+    daemon.answers["Txn"] = {"succeeded": False, "revision": 9, "failed": [0], "results": []}
+    result = raftctl("kv", "revert", "app/mode", "--to", "8")
+    assert result.code == 8
+    assert "the key was modified concurrently" in result.err
+
+
+def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    daemon.answers["Range"] = {"items": [canned.item(b"k", b"v")], "more": False, "revision": 50}
+    result = raftctl("kv", "revert", "k", "--to", "50")
+    assert (result.code, result.text) == (0, "revision 42 (has this value already)\n")
+    assert daemon.asked("Txn") == []
+
+
+@pytest.mark.parametrize(
+    ("answer", "sentence"),
+    [
+        (
+            {"items": [canned.item(b"k2", b"v")], "more": True, "revision": 8},
+            "the key did not exist after revision 8",
+        ),
+        (TRIMMED, "the history before revision 5 has been trimmed (limits.history_bytes)"),
+    ],
+)
+def test_revert_to_what_is_not_there(
+    daemon: FakeDaemon, raftctl: Raftctl, answer: Any, sentence: str
+) -> None:
+    daemon.answers["Range"] = answer
+    result = raftctl("kv", "revert", "k", "--to", "8")
+    assert (result.code, result.err) == (5, f"raftctl: {sentence}\n")
+    assert daemon.asked("Txn") == []

@@ -1,0 +1,201 @@
+"""Every call of the Api has a caller, and the guards keep others from administrators' locks."""
+
+import inspect
+import re
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from raftd import errors
+from raftd.api.api import Api
+from raftd.api.base.access import Caller
+from raftd.errors import Code
+from raftd.raft.changes import RemoveMember
+from raftd.state_machine import features
+from raftd.state_machine.kv.commands import (
+    Compare,
+    Delete,
+    DeletePrefix,
+    Get,
+    LeaseGrant,
+    OnBehalf,
+    Put,
+    Range,
+    Trim,
+    Txn,
+    decode_command,
+    encode,
+)
+from raftd.state_machine.kv.locks import key_of
+from raftd.state_machine.state_machine import decode_command as decode_entry
+from raftd.varlink.handlers import Handlers
+from tests.raftd.node.cluster import running, until
+from tests.raftd.varlink.fake_node import FakeNode
+from tests.support.paths import REPOSITORY
+
+ROOT = {"caller": Caller(0), "timeout": 5}
+MEMBER = {"caller": Caller(4242), "timeout": 5}
+REMOTE = {"caller": Caller.remote("patroni"), "timeout": 5}
+
+
+@asynccontextmanager
+async def serving(directory, level=features.RELEASE_0_2):
+    """The Api of a node, and the node. Below the newest level, one member has the older release."""
+    async with running(directory, started=("n1", "n2")) as cluster:
+        cluster.settings = msgspec.structs.replace(cluster.settings, feature_level=level)
+        await cluster.start("n3")
+        node = cluster["n1"].node
+        await until(lambda: node.feature_level == level)
+        yield Api(node, reload=bool), node
+
+
+async def take(api, who, lock=b"backup"):
+    lease = (await api.leases.grant(60_000, **who)).id
+    await api.store.put(key_of(lock, lease), b"", lease, **who)
+    return lease, key_of(lock, lease)
+
+
+async def code_of(call):
+    with pytest.raises(errors.CallFailed) as raised:
+        await call
+    return raised.value.code
+
+
+def test_protocols_make_no_call_without_a_caller():
+    handlers = Path(inspect.getfile(Handlers)).parent
+    source = "".join(path.read_text() for path in handlers.glob("*.py"))
+    used = 0
+    for name, part in vars(Api(FakeNode(), reload=bool)).items():
+        for method in re.findall(rf"self\._{name}\.(\w+)\(", source):
+            caller = inspect.signature(getattr(part, method)).parameters["caller"]
+            assert caller.default is inspect.Parameter.empty
+            used += 1
+    assert used > 25
+
+
+async def test_a_remote_client_cannot_see_or_change_what_is_raftds(autojump_clock, tmp_path):
+    caller, key = REMOTE["caller"], b"raftd/x"
+    async with serving(tmp_path) as (api, _):
+        store, cluster = api.store, api.cluster
+        for call in (
+            lambda: store.get(key, **REMOTE),
+            lambda: store.get(key, revision=1, **REMOTE),
+            lambda: store.range(b"r", **REMOTE),
+            lambda: store.history(b"", prefix=True, **REMOTE),
+            lambda: store.put(key, b"", **REMOTE),
+            lambda: store.txn(Txn((Compare(key, "value", "<", b"m"),), ()), **REMOTE),
+            lambda: store.txn(Txn((Compare(b"raftd", "held", "=", 0),), ()), **REMOTE),
+            lambda: store.txn(Txn((), (), (Txn((), (Range(b""),)),)), **REMOTE),
+            lambda: store.change(Trim(1), **REMOTE),
+            lambda: store.change(OnBehalf(Delete(key), 4242), **MEMBER),
+            lambda: api.watches.watch(b"", prefix=True, caller=caller),
+            lambda: api.leases.list(stale=True, **REMOTE),
+            lambda: api.locks.list(None, stale=True, **REMOTE),
+            lambda: api.members.change(RemoveMember("n2"), dry_run=True, force=False, **REMOTE),
+            lambda: cluster.log_info(caller=caller),
+            lambda: cluster.log_entry(1, caller=caller),
+            lambda: cluster.log_entries(1, 1, caller=caller),
+            lambda: cluster.log_follower(1, 1, caller=caller),
+            lambda: cluster.snapshots(caller=caller),
+            lambda: cluster.state(None, caller=caller),
+            lambda: cluster.take_snapshot(**REMOTE),
+        ):
+            with pytest.raises(errors.NotPermitted):
+                await call()
+        assert (await cluster.status(**REMOTE)).leader
+
+
+async def test_a_remote_clients_name_is_stored(autojump_clock, tmp_path):
+    other = REMOTE | {"caller": Caller.remote("other")}
+    async with serving(tmp_path) as (api, node):
+        lease, key = await take(api, REMOTE)
+        (event,) = (await api.store.history(key, **ROOT)).events
+        (found,) = await api.leases.list(stale=False, **ROOT)
+        (claim,) = await api.locks.list(None, stale=False, **ROOT)
+        assert {(each.client, each.node) for each in (event, found, claim)} == {("patroni", "n1")}
+        assert (await node.log_entry(lease))[0].what.endswith("(client patroni)")
+        local, _ = await take(api, MEMBER)
+        assert await code_of(api.leases.revoke(local, **other)) == Code.NOT_OWNER
+        assert await code_of(api.leases.close(local, "x", **other)) == Code.NOT_OWNER
+        assert await api.leases.revoke(lease, **other)
+
+
+async def test_before_the_level_only_released_commands_are_logged_in_order(
+    autojump_clock, tmp_path
+):
+    async with serving(tmp_path, features.CHECKS) as (api, node):
+        assert await code_of(api.store.put(b"a", b"", **REMOTE)) == Code.NOT_UPGRADED
+        lease, _ = await take(api, MEMBER)
+        puts = [api.store.put(key, b"", **MEMBER) for key in (b"a/1", b"b", b"a/2", b"c")]
+        revisions = [(await put).revision for put in puts]
+        assert revisions == sorted(revisions)
+        for index in (lease, *revisions):
+            _, payload = await node.log_entry(index)
+            assert isinstance(decode_command(decode_entry(payload).body), Put | LeaseGrant)
+
+
+@pytest.mark.parametrize("level", [features.CHECKS, features.RELEASE_0_2])
+async def test_a_member_cannot_touch_roots_lock(autojump_clock, tmp_path, level):
+    async with serving(tmp_path, level) as (api, _):
+        store = api.store
+        own = (await api.leases.grant(60_000, **MEMBER)).id
+        await store.put(key_of(b"backup", own), b"older than root's key", **MEMBER)
+        lease, key = await take(api, ROOT)
+        ahead = Put(key_of(b"backup", own), b"", own)
+        for each in Put(key, b""), Delete(key), Put(b"x", b"", lease), ahead, DeletePrefix(b"b"):
+            txn = Txn((), (Put(b"undone", b""), Txn((), (each,))))
+            assert await code_of(store.txn(txn, **MEMBER)) == Code.NOT_PERMITTED
+            if not isinstance(each, DeletePrefix):
+                assert await code_of(store.change(each, **MEMBER)) == Code.NOT_PERMITTED
+        assert await code_of(api.leases.close(lease, "x", **MEMBER)) == Code.NOT_PERMITTED
+        assert await store.get(b"undone", **MEMBER) is None
+        assert (await store.get(key, **MEMBER)).version == 1
+        await store.put(b"alive/1", b"not for a lock", lease, **ROOT)
+        assert (await store.delete(b"alive/1", **MEMBER)).existed
+        assert (
+            await store.delete((await take(api, REMOTE if level > 1 else MEMBER))[1], **MEMBER)
+        ).existed
+        assert (await store.delete(key, **ROOT)).existed
+
+
+async def test_guards_hold_for_what_is_made_at_the_same_moment(autojump_clock, tmp_path):
+    async with serving(tmp_path) as (api, _):
+        key = key_of(b"backup", 999)
+        api.store.change(LeaseGrant(60_000, 999), **ROOT)
+        api.store.put(key, b"", 999, **ROOT)
+        calls = api.store.delete(key, **MEMBER), api.store.put(b"x", b"", 999, **MEMBER)
+        assert [await code_of(call) for call in calls] == [Code.NOT_PERMITTED] * 2
+        before = (await api.store.put(b"a", b"", **ROOT)).revision
+        assert not await api.leases.close(1000, "it may be root's soon", **MEMBER)
+        assert (await api.store.put(b"a", b"", **ROOT)).revision == before + 1
+
+
+async def test_the_daemons_user_has_another_uid_on_each_host(autojump_clock, tmp_path):
+    """There it has the uid that a member has here."""
+    async with serving(tmp_path) as (api, node):
+        key = key_of(b"backup", 999)
+        for command in LeaseGrant(60_000, 999), Put(key, b"", 999):
+            await node.propose(encode(OnBehalf(command, 4242)), uid=4242, timeout=5)
+        assert await code_of(api.store.delete(key, **MEMBER)) == Code.NOT_PERMITTED
+        assert await code_of(api.leases.close(999, "x", **MEMBER)) == Code.NOT_PERMITTED
+        assert await code_of(api.leases.revoke(999, **MEMBER)) == Code.NOT_OWNER
+
+
+async def test_refusals_have_codes(autojump_clock, tmp_path):
+    async with serving(tmp_path) as (api, _):
+        store = api.store
+        lease, key = await take(api, ROOT)
+        await api.leases.close(lease, "x", **ROOT)
+        await store.put(b"large", bytes(600_000), **ROOT)
+        assert await code_of(store.put(key, b"", lease, **ROOT)) == "lease-closed"
+        assert await code_of(store.put(key, b"", 999, **ROOT)) == "no-such-lease"
+        assert await code_of(store.change(LeaseGrant(1, lease), **ROOT)) == "lease-exists"
+        assert await code_of(store.get(key, revision=2**47, **ROOT)) == "future-revision"
+        assert await code_of(store.txn(Txn((), (Get(b"large"),) * 2), **ROOT)) == "reads-too-much"
+
+
+def test_the_manual_has_every_code():
+    text = (REPOSITORY / "docs/api.md").read_text()
+    assert [code for code in Code if f"| `{code}` |" not in text] == []

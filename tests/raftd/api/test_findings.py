@@ -1,0 +1,208 @@
+"""Each fault of a member has its finding, whichever node is asked, and none when it is over."""
+
+import errno
+import os
+import re
+import shutil
+
+import msgspec
+import pytest
+import trio
+
+from raftd.api.api import Api
+from raftd.api.base.access import DAEMON
+from raftd.findings import CODES
+from raftd.node.admin.status import Status
+from raftd.node.diagnosis import host as files
+from raftd.storage.disk import DiskFull
+from raftd.wire.client_messages import ReportRequest
+from tests.raftd.node.cluster import running
+from tests.raftd.node.test_disk_trouble import failing
+from tests.support.paths import REPOSITORY
+
+pytestmark = pytest.mark.usefixtures("free_mib")
+TIGHT = ("no-tolerance", "cluster")
+
+
+def health(host):
+    return Api(host.node, reload=bool).health
+
+
+def later(cluster, seconds):
+    for host in cluster.hosts.values():
+        host.clock_error += seconds
+
+
+async def found(host):
+    status = await health(host).status(caller=DAEMON)
+    return {(each.code, each.subject): each for each in status.findings}
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+async def test_a_healthy_cluster_has_none(autojump_clock, tmp_path, count):
+    async with running(tmp_path, count) as cluster:
+        await (await cluster.leader()).put("a", "1")
+        await trio.sleep(1)
+        later(cluster, 40)
+        for host in cluster.hosts.values():
+            assert await found(host) == {}
+            assert await health(host).why_not_ready() is None
+
+
+async def test_a_quorum_in_which_nobody_wants_to_lead(autojump_clock, tmp_path):
+    async with running(tmp_path, 2, priorities={"n1": 0, "n2": 0}) as cluster:
+        assert "an election" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
+        assert not await found(await cluster.leader())
+
+
+async def test_a_partition_from_both_sides(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        away, other = await cluster.followers()
+        cluster.network.isolate(away.name, cluster.names)
+        await other.put("a", "1")
+        await trio.sleep(3)
+        later(cluster, 40)
+        seen = await found(other)
+        assert list(seen) == [("member-down", away.name), TIGHT]
+        assert [each.blocks_reboot for each in seen.values()] == [False, True]
+        assert [code for code, _ in await found(away)] == ["no-quorum", *["member-down"] * 2]
+        assert (await health(away).why_not_ready()).code == "not-ready"
+        assert await health(other).why_not_ready() is None
+        cluster.network.heal()
+        await trio.sleep(4)
+        assert await found(away) == {}
+
+
+async def test_a_one_way_partition_is_no_dead_member(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        leader, (deaf, other) = await cluster.leader(), await cluster.followers()
+        cluster.network.addresses[deaf.name] = "nowhere"
+        await trio.sleep(4)
+        for asked in (leader, other, deaf):
+            seen = await found(asked)
+            assert "one-way" in seen["link-down", deaf.name].cause
+            assert ("member-down", deaf.name) not in seen
+            assert (("not-ready", asked.name) in seen) == (asked is deaf)
+
+
+async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        leader, (away, other) = await cluster.leader(), await cluster.followers()
+        cluster.network.isolate(leader.name, [away.name])
+        await trio.sleep(4)
+        seen = await found(other)
+        assert list(seen) == [("link-down", away.name), TIGHT]
+        assert seen[TIGHT].blocks_reboot
+
+
+async def test_followers_that_cannot_reach_each_other(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        one, two = await cluster.followers()
+        cluster.network.isolate(one.name, [two.name])
+        await trio.sleep(2.5)
+        assert "partial" in (await found(one))["link-down", two.name].cause
+
+
+async def test_disks(autojump_clock, tmp_path, free_mib):
+    async with running(tmp_path) as cluster:
+        leader, (sick, _) = await cluster.leader(), await cluster.followers()
+        mend = failing(sick, DiskFull("write", tmp_path, errno.ENOSPC))
+        await leader.put("a", "1")
+        assert list(await found(leader)) == [("disk-full", sick.name), TIGHT]
+        assert not (await found(sick))[TIGHT].blocks_reboot
+        mend()
+        await trio.sleep(2.5)
+        sick.stalled = trio.Event()
+        await leader.put("a", "2")
+        await trio.sleep(2.5)
+        assert list(await found(leader)) == [("disk-stalled", sick.name), TIGHT]
+        sick.stalled.set()
+        await trio.sleep(2.5)
+        assert list(await found(leader)) == [("disk-slow", sick.name)]
+        for _ in range(25):
+            await sick.put("a", "3")
+            await trio.sleep(0.05)
+        assert await found(leader) == {}
+        free_mib(900)
+        assert list(await found(leader)) == [("disk-low", name) for name in cluster.names]
+
+
+async def test_a_follower_that_applies_nothing(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        leader, (stuck, _) = await cluster.leader(), await cluster.followers()
+        async with stuck.node.core.machine_lock:
+            await leader.put("a", "1")
+            await trio.sleep(1)
+            assert await found(leader) == {}
+            later(cluster, 30)
+            assert list(await found(leader)) == [("follower-behind", stuck.name)]
+
+
+async def test_a_wiped_node_and_a_diverged_one(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        leader, (sick, _) = await cluster.leader(), await cluster.followers()
+        sick.node.core.health.distrust_state("its state differs")
+        assert (await found(leader))["state-diverged", sick.name].command == "raftctl reseed"
+        assert ("not-ready", sick.name) in await found(sick)
+        await cluster.crash(sick.name)
+        shutil.rmtree(sick.directory)
+        await cluster.start(sick.name)
+        await trio.sleep(4)
+        for asked in (leader, sick):
+            assert "wiped" in (await found(asked))["member-refused", sick.name].cause
+
+
+async def test_members_that_differ(autojump_clock, tmp_path):
+    async with running(tmp_path, started=("n1", "n3")) as cluster:
+        cluster.settings = msgspec.structs.replace(cluster.settings, entry_bytes=4096)
+        await cluster.start("n2")
+        await cluster.leader()
+        cluster["n2"].clock_error, cluster["n2"].warning = 5, "it expires"
+        seen = await found(cluster["n1"])
+        assert [code for code, _ in seen] == ["clock-wrong", "certificate", "limits-mixed"]
+        assert {each.host for each in seen.values()} == {"n2"}
+
+
+async def test_a_member_of_the_earlier_release_has_no_vitals(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+        old, cluster["n2"].warning = cluster["n2"].node.status_view, "it expires"
+        old.handle_report = lambda _: Status.handle_report(old, ReportRequest())
+        old.report = lambda: msgspec.structs.replace(Status.report(old), version="0.1.0")
+        seen = await found(cluster["n1"])
+        assert [code for code, _ in seen] == ["member-warning", "versions-mixed"]
+        assert {each.host for each in seen.values()} == {"n2"}
+
+
+def test_backups(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "ROOT", tmp_path)
+
+    def touch(name, day):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (day * 86_400,) * 2)
+
+    def codes(day):
+        return [each.code for each in files.backups("n1", day * 86_400)]
+
+    assert not files.has_backups("n1")
+    touch("etc/systemd/system/timers.target.wants/raftd-backup@n1.timer", 10)
+    assert (files.has_backups("n1"), codes(12), codes(13)) == (True, [], ["backup-old"])
+    touch("var/backups/raftd/n1/1T1Z.db", 13)
+    assert (codes(15), codes(16)) == ([], ["backup-old"])
+    touch("etc/systemd/system/raftd-backup@.timer.d/weekly.conf", 10)
+    touch("var/lib/systemd/timers/stamp-raftd-backup@n1.timer", 13)
+    assert codes(19) == []
+    touch("var/lib/systemd/timers/stamp-raftd-backup@n1.timer", 20)
+    touch("var/backups/raftd/n1/.failed", 20)
+    assert codes(21) == ["backup-failed", "backup-old"]
+    touch("var/backups/raftd/n1/2T1Z.stale.db", 21)
+    assert codes(21) == ["backup-failed", "backup-stale", "backup-old"]
+
+
+def test_the_manual_has_each_code_with_its_severity_and_whether_it_blocks():
+    page = (REPOSITORY / "docs/findings.md").read_text()
+    page = page.partition("## If the node does not respond")[0]
+    entry = r"^### ([a-z-]+)\n\nSeverity: (warning|critical)\.( Blocks a reboot\.)?$"
+    rows = re.findall(entry, page, re.MULTILINE)
+    assert {code: (severity, bool(blocks)) for code, severity, blocks in rows} == CODES

@@ -1,0 +1,132 @@
+"""The daemon judges the records that raftctl keeps about services, jobs and reboots."""
+
+import json
+import os
+
+import pytest
+import trio
+
+from raftd.api.api import Api
+from raftd.api.base.access import DAEMON, Caller
+from raftd.errors import NotPermitted
+from raftd.ha.jobs import losses
+from raftd.state_machine.kv.locks import key_of
+from raftd.workloads import keys, reboots
+from raftd.workloads.keys import SERVICES
+from raftd.workloads.status import Status
+from tests.raftd.api.test_findings import found, health, later
+from tests.raftd.node.cluster import NOON, running
+
+pytestmark = pytest.mark.usefixtures("free_mib")
+BROKEN = f"{Status.BROKEN}has failed"
+ROOT = {"caller": DAEMON, "timeout": 5}
+UNITS = {
+    # the states on n1, n2 and n3; the finding; whether it keeps n1 from rebooting
+    "fine": ((Status.RUNS, Status.WAITS), None, False),
+    "starting": ((Status.WAITS, Status.WAITS), None, False),
+    "part": ((f"{Status.PART}fine",), None, False),
+    "abandoned": ((), "service-down", False),
+    "failed": ((BROKEN, BROKEN), "service-down", False),
+    "retried": ((Status.WAITS, BROKEN), "service-down", False),
+    "ailing": ((Status.AILING, Status.WAITS), "service-ailing", False),
+    "alone": ((Status.RUNS,), "service-no-standby", True),
+    "unfit": ((Status.RUNS, Status.UNFIT, BROKEN), "service-no-standby", True),
+    "one-broken": ((Status.RUNS, BROKEN, Status.WAITS), "standby-broken", False),
+    "held": ((Status.HELD_SILENT, Status.WAITS), "service-held", True),
+}
+
+
+async def test_services(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+        for unit, (said, _, _) in UNITS.items():
+            await cluster["n1"].put(SERVICES + unit, "{}")
+            for name, state in zip(cluster.names, said, strict=False):
+                api = Api(cluster[name].node, reload=bool)
+                lease = (await api.leases.grant(86_400_000, **ROOT)).id
+                key = key_of(f"{keys.UNITS}{unit}".encode(), lease)
+                await api.store.put(key, state.encode(), lease, **ROOT)
+        await trio.sleep(1)
+        expected = {(code, unit): blocks for unit, (_, code, blocks) in UNITS.items() if code}
+        assert {key: f.blocks_reboot for key, f in (await found(cluster["n1"])).items()} == expected
+        assert not any(each.blocks_reboot for each in (await found(cluster["n2"])).values())
+        later(cluster, 100)
+        await cluster.crash("n2")
+        await trio.sleep(6)
+        seen = await found(cluster["n1"])
+        assert seen.keys() >= {("service-down", "starting"), ("service-no-standby", "fine")}
+        with pytest.raises(NotPermitted):
+            await health(cluster["n1"]).status(caller=Caller.remote("patroni"))
+
+
+async def test_jobs(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+
+        async def record(node, job, **fields):
+            await cluster[node].put(
+                f"raftd/jobs/{job}", json.dumps({"run": job, "every_ms": 10**6} | fields)
+            )
+
+        gone = losses.this_process().replace(f":{os.getpid()}", f":{2**22 + 1}")
+        await record(
+            "n1", "fine", result="success", started_ms=int((NOON + trio.current_time()) * 1000)
+        )
+        await record(
+            "n2",
+            "failed",
+            result="exit status 1",
+            started_ms=int((NOON + trio.current_time()) * 1000),
+        )
+        await record("n1", "runs", process=losses.this_process())
+        await record("n1", "killed", process=gone)
+        await record("n2", "it's rebooted", boot="a")
+        await cluster["n2"].put(f"{keys.BOOTS}n2", "b")
+        await record("n2", "newer", boot="c")
+        await record("n3", "silent")
+        await cluster["n1"].put("raftd/jobs/junk", "[" * 5000)
+        await cluster["n1"].put("raftd/jobs/nameless", '{"every_ms": 1000000}')
+        await record("n1", "prophecy", result="success", started_ms=2**45)
+        await trio.sleep(1)
+        seen = await found(cluster["n1"])
+        assert list(seen) == [
+            *(("job-failed", job) for job in ("failed", "junk", "nameless", "prophecy")),
+            *(("job-lost", job) for job in ("it's rebooted", "killed")),
+        ]
+        assert seen["job-failed", "failed"].host == "n2"
+        assert seen["job-lost", "it's rebooted"].command.endswith("""it'"'"'s rebooted'""")
+        await cluster.crash("n3")
+        await trio.sleep(20)
+        later(cluster, 2000)
+        assert (await found(cluster["n1"])).keys() >= {
+            ("job-lost", "silent"),
+            ("job-overdue", "fine"),
+        }
+
+
+async def test_a_stuck_reboot_blocks_the_others(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        await cluster["n1"].put(keys.REBOOT, '{"node": "n2", "boot": "a", "drained": false}')
+        await trio.sleep(1)
+        assert await found(cluster["n1"]) == {}
+        later(cluster, 1801)
+        for name, host in cluster.hosts.items():
+            assert (await found(host))["reboot-stuck", "n2"].blocks_reboot == (name != "n2")
+
+
+@pytest.mark.parametrize("error_s", [-86_400, 86_400])
+async def test_the_leaders_wrong_clock_is_the_only_finding(autojump_clock, tmp_path, error_s):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        leader.clock_error += error_s
+        now_ms = int((NOON + trio.current_time()) * 1000)
+        await leader.put(
+            keys.REBOOT, reboots.encode(reboots.Turn("n2", "a", False, now_ms)).decode()
+        )
+        claim = {"run": "a", "every_ms": 10**6, "started_ms": now_ms}
+        await leader.put(f"{keys.JOBS}backup", json.dumps(claim))
+        await trio.sleep(1)
+        for host in cluster.hosts.values():
+            assert list(await found(host)) == [("clock-wrong", leader.name)]
+        later(cluster, 2001)
+        assert (await found(leader)).keys() >= {("reboot-stuck", "n2"), ("job-overdue", "backup")}

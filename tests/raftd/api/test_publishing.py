@@ -1,0 +1,48 @@
+"""A node keeps its keys in step with its drain flag and its host's boot."""
+
+import trio
+
+from raftd.api.auth.publishing import LOOK_INTERVAL, publish_node
+from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
+from tests.raftd.api.test_leases import CALM
+from tests.raftd.node.cluster import running
+
+AS_DAEMON = {"caller": DAEMON, "timeout": 5}
+
+
+def start(host, boot=None):
+    host.node.core.scheduler.in_task(publish_node, host.node, Store(host.node), boot)
+
+
+async def values(host, prefix, after):
+    await trio.sleep(after)
+    return [item.value for item in (await Store(host.node).range(prefix, **AS_DAEMON)).items]
+
+
+async def test_the_key_follows_a_drain_even_without_a_quorum(autojump_clock, tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        key = f"raftd/drained/{host.name}".encode()
+        start(host)
+        assert await values(leader, key, 1) == []
+        await leader.node.drain(host.name, drained=True, force=False, timeout=5)
+        assert await values(leader, key, 0.1) == [b""]
+        await Store(leader.node).delete(key, **AS_DAEMON)
+        assert await values(leader, key, LOOK_INTERVAL + 1) == [b""]
+        cluster.network.isolate(host.name, cluster.names)
+        await host.node.drain(None, drained=False, force=False, timeout=5)
+        assert await values(leader, key, 8) == [b""]
+        cluster.network.heal()
+        assert await values(leader, key, 8) == []
+
+
+async def test_a_boot_is_written_only_if_there_are_jobs(autojump_clock, tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        start(leader, b"first")
+        assert await values(leader, b"", 1) == []
+        await Store(leader.node).put(b"raftd/jobs/a", b"", **AS_DAEMON)
+        start(leader, b"second")
+        assert await values(leader, b"raftd/boots/", 1) == [b"second"]

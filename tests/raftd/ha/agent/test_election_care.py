@@ -1,0 +1,279 @@
+"""`raftctl elect` in virtual time: times, checks, broken standbys, holds."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftd.errors import EXPIRED
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.settings import CheckSettings, Settings
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS, SERVICES
+from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
+from raftd.workloads.status import Status
+from tests.raftd.ha.agent.elections import UNIT, make_world
+from tests.raftd.ha.agent.test_election import NODES, gap, wish
+
+__all__ = ["make_world", "three"]
+
+USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)
+CHECK = CheckSettings("command", "probe")
+HOLD = f"{HOLDS}{UNIT}"
+
+
+@pytest.fixture
+def three(make_world):
+    def three(margins=USUAL, check=None, **options):
+        """node1 runs the unit with an address, and node2 and node3 wait."""
+        world = make_world(*NODES, **{"election_s": 0.4 if margins == FAST else 2.5, **options})
+        for machine in world.machines.values():
+            machine.settings, machine.needs_address = Settings(margins, check), True
+            if margins.fences:
+                machine.watchdog.start()
+            machine.elect()
+            world.run(1)
+        assert world.running() == ["node1"]
+        return world
+
+    return three
+
+
+def last_move(world):
+    return services.decode(Move(), world.get(f"{SERVICES}{UNIT}"))[:3]
+
+
+@pytest.mark.parametrize(("reason", "is_broken"), [("it hangs", True), (EXPIRED, False)])
+def test_an_expired_lease_is_not_recorded_as_a_broken_lock(three, reason, is_broken):
+    world = three()
+    world.lease("close", world.queue()[0].lease, reason)
+    world.run(3)
+    assert (last_move(world)[2] == "its lock was broken") == is_broken
+    assert world.running() == ["node2" if is_broken else "node1"]  # the last holder comes first
+
+
+# ---- sets and times
+
+
+def test_leftover_processes_are_killed_before_the_lock_is_released(three):
+    world = three()
+    world["node1"].has_leftovers = world["node1"].disk_hangs = True
+    wish(world, "node3")
+    world.run(30)
+    assert world.states()["node1"] == "cannot stop app.service"
+    world["node1"].disk_hangs = False
+    world.run(9)
+    assert world.running() == ["node3"]
+    assert last_move(world) == ("node3", "node1", "an administrator has moved it")
+
+
+def test_hosts_that_elect_different_units_with_one_address_exclude_each_other(make_world):
+    world = make_world("node1", "node2")
+    world["node2"].elected = "other.service"
+    for machine in world.machines.values():
+        machine.needs_address = True
+        machine.elect()
+        world.run(5)
+    assert world["node2"].said[-1].endswith("192.0.2.10-24.service, which node1 has")
+    world["node1"].stop_elect()
+    world.run(2)
+    assert world.running() == ["node2"]
+
+
+def test_only_the_holder_lets_units_start_and_not_while_it_stops_them(three):
+    world = three()
+    assert [world[node].files.permits() for node in NODES] == [True, False, False]
+    world["node1"].stop_s = 10
+    world["node1"].stop_elect()
+    world.run(1)
+    assert not any(world[node].files.permits() for node in NODES)
+
+
+@pytest.mark.parametrize("margins", [USUAL, FAST, SLOW])
+def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hangs(three, margins):
+    world = three(margins, CHECK._replace(timeout_s=1000))
+    holder = world["node1"]
+    holder.stop_s, holder.check_status = 1000, None
+    world.run(3)
+    holder.cut()
+    world.run(margins.tick_s / 2)
+    world.run(holder.until - margins.term_s - world.now + 0.01)
+    assert holder.state == "deactivating"
+    world.run(margins.term_s - margins.kill_s - 0.02)
+    assert world.running() == ["node1"]
+    world.run(0.02)
+    assert world.running() == []
+
+
+def test_a_planned_stop_may_take_longer_than_the_ttl(three):
+    world = three(FAST)
+    world["node1"].stop_s = 20
+    wish(world, "node2")
+    world.run(23)
+    assert (world.running(), world["node1"].result) == (["node2"], "success")
+
+
+def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases(three):
+    world = three()
+    for node in NODES:
+        world[node].cut()
+    world.run(12)
+    assert world.running() == []
+    for node in NODES:
+        world[node].heal()
+    world.do(world.nodes.cluster.leader)
+    assert gap(world) < 3
+
+
+def test_a_refusing_agent_stops_its_unit(make_world):
+    world = make_world("node1")
+    world["node1"].file_state = "enabled"
+    world["node1"].start()
+    world["node1"].elect()
+    with pytest.raises(Failure, match="systemctl disable"):
+        world.run(5)
+    assert world.running() == []
+
+
+def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
+    world = three()
+    world["node1"].file_state = "enabled"
+    world["node1"].kill_elect()
+    world.run(30)
+    assert world.running() == ["node1"]
+    assert any("will be refused" in line for line in world["node1"].said)
+
+
+# ---- checks and standbys
+
+
+@pytest.mark.parametrize("status, why", [(1, "status 1"), (None, "no answer in 2 s")])
+def test_a_frozen_service_is_killed_and_moves(three, status, why):
+    world = three(check=CHECK)
+    holder = world["node1"]
+    holder.stop_s = 1000
+    for _ in range(3):  # too few failures in a row
+        holder.check_status = status
+        world.run(3)
+        holder.check_status = 0
+        world.run(5)
+    assert holder.state == "active"
+    holder.check_status = status
+    world.run(17)
+    assert last_move(world) == ("node2", "node1", f"has failed (check: {why})")
+
+
+def test_failures_do_not_count_during_the_grace_time(three):
+    world = three(check=CHECK)
+    world["node2"].check_status = 1
+    wish(world, "node2")
+    world.run(30)
+    assert (world.running(), world.states()["node2"]) == (["node2"], Status.WAITS)
+    world.run(12)
+    assert world.states()["node2"].startswith(Status.BROKEN)
+
+
+def test_a_slow_restart_by_hand_has_the_grace_time_too(three):
+    world = three(check=CHECK)
+    holder = world["node1"]
+    holder.state, holder.check_status = "deactivating", 1
+    world.run(20)
+    holder.state, holder.check_status, holder.starts = "active", 0, 2
+    world.run(40)
+    assert world.running() == ["node1"]
+
+
+def test_an_address_moves_only_to_a_host_whose_check_passes(three):
+    world = three(check=CHECK._replace(standby=True))
+    for node in reversed(NODES):
+        world[node].check_status = 1
+        world.run(10)
+    assert world.states() == {"node1": Status.AILING, "node2": Status.UNFIT, "node3": Status.UNFIT}
+    world["node3"].check_status = 0
+    world.run(6)
+    assert (world.running(), world["node2"].starts) == (["node3"], 0)
+
+
+def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it(three):
+    world = three()
+    world["node2"].lives_s = world["node3"].lives_s = 0.05
+    world.drain("node1")
+    world.run(400)
+    assert (world.running(), world["node1"].starts) == (["node1"], 2)
+    world["node3"].lives_s = float("inf")
+    wish(world, "node3")
+    world.run(5)
+    assert world.states()["node3"] == Status.RUNS
+
+
+# ---- holds
+
+
+def held(world):
+    return services.decode(Hold(), world.get(f"{HOLDS}{world.unit}") or "")
+
+
+def hold(world, node):
+    lease = world.lease("grant", 60_000).id
+    world.put(f"{HOLDS}{world.unit}", services.encode(Hold(node, ASKED, lease)), lease)
+
+
+def resume(world):
+    found = held(world)
+    if found.step == ASKED:
+        world.lease("revoke", found.lease)
+    else:
+        world.put(
+            f"{HOLDS}{world.unit}", services.encode(found._replace(step=RESUMING)), found.lease
+        )
+
+
+@pytest.fixture
+def world(three):
+    world = three()
+    hold(world, "node1")
+    world.run(3)
+    assert held(world).step == SAVED
+    return world
+
+
+@pytest.mark.parametrize("fault", ["cut", "stop_elect", "kill_elect"])
+def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(world, fault):
+    holder = world["node1"]
+    getattr(holder, fault)()
+    world.run(60)
+    resume(world)
+    world.run(20)
+    assert bool(held(world).step) == (fault != "kill_elect"), "the host must confirm"
+    holder.heal()
+    holder.elect()
+    world.run(10)
+    assert (world.running(), holder.starts, held(world)) == (["node1"], 1, Hold())
+    holder.cut()
+    world.run(20)
+    assert world.running() in (["node2"], ["node3"])
+
+
+def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
+    world["node1"].power_off()
+    world.run(60)
+    world["node1"].heal()
+    world["node1"].elect()
+    world.run(5)
+    assert (world.running(), world.states()["node1"]) == ([], Status.HELD_STOPPED)
+    assert world["node1"].files.permits()
+    resume(world)
+    world.run(3)
+    assert world.running() == ["node1"]
+
+
+def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
+    world["node1"].power_off()
+    world.lease("revoke", held(world).lease)
+    world.run(20)
+    world["node1"].elect()
+    world.run(20)
+    assert not world["node1"].files.permits()
+    world["node1"].heal()
+    world.run(5)
+    assert (world["node1"].files.hold(), world.states()["node1"]) == (None, Status.WAITS)

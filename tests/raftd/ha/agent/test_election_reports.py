@@ -1,0 +1,255 @@
+"""The agent in virtual time: what it reports, the fence, preferred hosts, a node that is stuck."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+import trio
+
+from raftd.ha.agent.obstacles import Obstacles
+from raftd.ha.local.settings import Settings
+from raftd.workloads import agents, preferences
+from raftd.workloads.keys import HOLDERS, PREFERENCES, REBOOT, SERVICES, report_of
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import RETURNED, Move, decode
+from raftd.workloads.status import Status
+from tests.raftd.ha.agent.elections import UNIT, make_world
+from tests.raftd.ha.agent.elections_host import ADDRESS
+from tests.raftd.ha.agent.test_election import wish
+from tests.raftd.ha.agent.test_election_care import SLOW, hold, last_move, resume, three
+from tests.raftd.ha.agent.test_election_faults import FENCED, seeds
+
+__all__ = ["make_world", "three"]
+
+
+def report(world, node):
+    lease = next(each.lease for each in world.queue() if each.node == node)
+    return agents.decode(world.get(report_of(UNIT, lease)) or "")
+
+
+def prefer(world, *nodes, after_s=0):
+    world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes, after_s * 1000)))
+
+
+# ---- reports
+
+
+def test_a_standby_that_cannot_start_says_so_until_it_is_repaired(three):
+    world = three()
+    world["node2"].has_program = False
+    world["node3"].load, world["node3"].files.reloads = "masked", 2
+    world["node3"].settings = Settings(SLOW)
+    world.run(4)
+    world.drain("node1")
+    wish(world, "node2")
+    world.run(3)
+    assert (world["node1"].starts, world.running()) == (1, ["node1"])
+    assert report(world, "node2").obstacles == ("/usr/bin/app is missing",)
+    assert world.states()["node3"] == f"{Status.CANNOT_START}app.service is masked"
+    assert "has changed, and is not in use" in report(world, "node3").settings
+    world["node2"].has_program = True
+    world.run(5)
+    assert (world.running(), report(world, "node2").obstacles) == (["node2"], ())
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_a_holder_reports_what_does_not_run_and_what_could_not_start_again(three, seed):
+    world, chance = three(), random.Random(seed)
+    holder = world["node2"]
+    holder.needs_address, holder.files.reloads = False, 2
+    world.run(2)
+    wish(world, "node2")
+    world.run(3)
+    grows_at, is_started_at = sorted(chance.sample(range(8), 2))
+    for step in range(8):
+        holder.has_program = chance.random() < 0.5
+        holder.load = chance.choice(("loaded", "loaded", "masked"))
+        holder.needs_address, holder.has_address = step >= grows_at, step >= is_started_at
+        holder.files.reloads += 1
+        world.run(12 if step == is_started_at else 4)
+        said = report(world, "node2")
+        assert (said.phase, world.states()["node2"], holder.starts) == (
+            agents.RUNNING,
+            Status.RUNS,
+            1,
+        )
+        assert bool(said.obstacles) == (holder.load == "masked" or not holder.has_program)
+        is_unstarted = holder.needs_address and not holder.has_address
+        assert (f"`systemctl start {ADDRESS}`" in said.settings) == is_unstarted
+
+
+def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(three, monkeypatch):
+    world = three()
+    failure = "has failed (/usr/bin/app is missing)"
+    monkeypatch.setattr(Obstacles, "failure", property(lambda it: failure * bool(it.in_files)))
+    for name in ("node3", "node2", "node1"):
+        world[name].has_program = False
+        world.run(4)
+    world.run(10)
+    assert (world.running(), world["node1"].starts) == (["node1"], 1)
+    world["node3"].has_program = True
+    world.run(8)
+    assert (world.running(), last_move(world)[2]) == (["node3"], failure)
+
+
+def test_each_phase_is_reported_and_a_crash_loop_is_one_restart(three):
+    world = three()
+    first, second = world["node1"], world["node2"]
+    assert report(world, "node1")[:2] == (agents.RUNNING, (UNIT, ADDRESS))
+    for _ in range(4):
+        first.state, first.starts = "activating", first.starts + 1
+        world.run(1.5)
+        first.state = "active"
+        world.run(1)
+        assert report(world, "node1").phase == agents.RESTARTING
+    world.run(5.5)
+    assert report(world, "node1").phase == agents.RUNNING
+    first.stop_s, second.start_s = 3, 6
+    wish(world, "node2")
+    world.run(2)
+    assert report(world, "node1").phase == agents.STOPPING
+    world.run(4)
+    assert (report(world, "node2").phase, world.get(f"{HOLDERS}{UNIT}")) == ("starting", b"node2")
+
+
+def test_a_holder_goes_on_and_a_standby_queues_again_after_their_disks_have_stalled(three):
+    world = three()
+    for node in ("node1", "node2"):
+        host = world.nodes.cluster[node]
+        host.stalled = trio.Event()
+        world["node1"].settings = Settings(SLOW if node == "node1" else FENCED)  # it must write
+        world.run(50)
+        assert (world.running(), world["node1"].starts) == (["node1"], 1)
+        world.nodes.outbox.append(host.stalled.set)
+        world.run(10)
+        assert world.states() == {
+            "node1": Status.RUNS,
+            "node2": Status.WAITS,
+            "node3": Status.WAITS,
+        }
+
+
+# ---- the fence
+
+
+def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
+    world = three(FENCED)
+    holder = world["node1"]
+    assert report(world, "node1").fence == agents.FENCE_ON
+    holder.has_leftovers = holder.disk_hangs = True
+    holder.cut()
+    world.run(1)
+    world.run(holder.until - 4.9 - world.now)
+    assert (world.running(), holder.watchdog.resets) == ([], 1)
+    world.run(9)
+    assert world.running() == ["node2"]
+
+
+def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
+    world = three(FENCED)
+    for machine in world.machines.values():
+        machine.watchdog.must_end = True
+    world.run(12)
+    assert (world.running(), report(world, "node2").fence) == ([], agents.FENCE_MISSING)
+    world["node3"].watchdog.start()
+    world.run(4)
+    assert (world.running(), world["node1"].watchdog.resets) == (["node3"], 0)
+
+
+def test_a_move_after_the_stop_of_a_keeper_is_no_failover(three):
+    world = three(FENCED)
+    world["node1"].watchdog.must_end = True
+    world.run(12)
+    move = decode(Move(), world.get(f"{SERVICES}{UNIT}"))
+    assert (move.before, move.node, move.is_failover) == ("node1", "node2", False)
+
+
+def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
+    world = three()
+    holder = world["node1"]
+    holder.settings = Settings(FENCED)
+    holder.watchdog.start()
+    holder.kill_elect()
+    world.run(5)
+    assert (holder.starts, holder.files.fence, report(world, "node1").fence) == (
+        1,
+        None,
+        "unfenced",
+    )
+    for node in ("node2", "node1"):
+        wish(world, node)
+        world.run(3)
+        assert world.running() == [node], "a standby without the fence takes over, too"
+    assert holder.files.fence == holder.until
+
+
+def test_a_hold_lifts_the_fence_and_its_end_restores_it(three):
+    world = three(FENCED)
+    holder = world["node1"]
+    hold(world, "node1")
+    world.run(3)
+    holder.kill_elect(restart=False)
+    world.run(40)
+    holder.elect()
+    resume(world)
+    world.run(5)
+    assert (holder.starts, holder.watchdog.resets, holder.files.fence) == (1, 0, holder.until)
+
+
+# ---- preferred hosts
+
+
+def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
+    world = three()
+    prefer(world, "node3", "node1")
+    world.run(4)
+    assert world.running() == ["node1"]
+    world["node1"].end("signal")
+    world.run(2)
+    assert (world.running(), world["node2"].starts) == (["node3"], 0)
+    wish(world, "node2")
+    world.run(4)
+    assert (world.running(), world["node3"].starts) == (["node2"], 1)
+
+
+def test_a_better_host_does_not_interrupt_a_start(three):
+    world = three()
+    world["node2"].start_s = 10
+    world["node1"].end("signal")
+    world.run(1)
+    prefer(world, "node3")
+    world.run(12)
+    assert (world.running(), world["node3"].starts) == (["node2"], 0)
+
+
+def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
+    world = three()
+    wish(world, "node3")
+    world.run(3)
+    for machine in world.machines.values():
+        machine.power_off()
+    world.run(5)
+    for machine in world.machines.values():
+        machine.heal()
+        machine.elect()
+        world.run(4)
+    world.run(25)
+    assert [each.starts for each in world.machines.values()] == [1, 0, 2]
+
+
+def test_a_set_returns_when_the_better_host_has_been_fit_long_enough(three):
+    world = three()
+    prefer(world, "node2", after_s=20)
+    world.run(10)
+    world["node2"].has_program = False
+    world.run(5)
+    world["node2"].has_program = True
+    world.run(18)
+    assert world.running() == ["node1"], "its time has begun again"
+    world.put(REBOOT, "{}")
+    world.run(10)
+    assert world.running() == ["node1"]
+    world.put(REBOOT, None)
+    world.run(5)
+    assert last_move(world) == ("node2", "node1", RETURNED)

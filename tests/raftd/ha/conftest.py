@@ -1,0 +1,3 @@
+from tests.support.surroundings import surroundings
+
+__all__ = ["surroundings"]

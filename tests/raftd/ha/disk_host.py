@@ -1,0 +1,146 @@
+"""`DiskHost`: node1's copy of the disk "shop", with fakes for DRBD's programs and for the node."""
+
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster.encoding import from_wire
+from raftd.ha.cluster.session import Session
+from raftd.ha.disk import choosing, directory, drbd, release
+from raftd.ha.disk import copy as copies
+from raftd.ha.local import files
+from raftd.workloads import disk_rules as rules
+from raftd.workloads import disks
+from raftd.workloads.disk_rules import View
+from tests.support import canned
+
+BOTH = ("node1", "node2")
+ME, PEER = ("node1",), ("node2",)
+KEY = "raftd/disks/shop"
+CLUSTER = canned.healthy()["cluster_id"]
+RECORD = disks.Record(
+    *("7261667400000001", "/srv/shop", BOTH, ("192.0.2.1", "192.0.2.2"), 7800, "secret", BOTH),
+    *((), CLUSTER, BOTH, 1_700_000_000_000),
+)
+IN_SYNC = View(rules.CONNECTED, False, rules.UP_TO_DATE, rules.UP_TO_DATE)
+ALONE = View(rules.CONNECTING, False, rules.UP_TO_DATE)
+FROZEN = ALONE._replace(primary=True, frozen=True)
+STATES = (rules.UP_TO_DATE, rules.CONSISTENT, rules.OUTDATED, rules.INCONSISTENT, rules.DISKLESS)
+
+
+def random_view(choose):
+    link = choose.choice([rules.CONNECTED, rules.CONNECTING, rules.STANDALONE])
+    disk, peer = choose.choices(STATES, [4, 1, 1, 2, 1], k=2)
+    return View(link, choose.random() < 0.2, disk, peer if link == rules.CONNECTED else "DUnknown")
+
+
+class DiskHost:
+    def __init__(self, top):
+        self.top, self.now = top, 1000.0
+        self.items, self.revision = {}, 0
+        self.has_quorum = True
+        self.is_peer_running = False
+        """Whether node2 responds even if it has no report."""
+        self.before_call = lambda method: None
+        self.commands = []
+        self.copy = copies.Copy("shop", "node1", "/none", "/dev/x", 100, "srv-shop.mount", RECORD)
+        self.outputs = {
+            "dump": "".join(f'"{drbd.PROGRAM} {each} shop"' for each in drbd._HANDLERS),
+            "read-dev-uuid": RECORD.id,
+            "get-gi": drbd._JUST_CREATED,
+            "escape": self.copy.mount,
+        }
+        """The output of each program whose command line contains the key."""
+
+    def arrange(self, view, current=BOTH, peer=None):
+        """`current` is None after a restore. `peer` is node2's view, or None if it is down."""
+        self.items, self.commands = {}, []
+        self.show(view)
+        self.copy.save()
+        copies.write_file(f"{copies.SAVED}/shop.cleared", "")
+        change = {"cluster": "former"} if current is None else {"current": current}
+        self.put(KEY, disks.encode(RECORD._replace(**change)))
+        for node, seen in zip(BOTH, (view, peer), strict=True):
+            if seen is not None:
+                self.put(f"raftd/replicas/shop/{node}", disks.encode(disks.Report(seen, 41)))
+
+    def show(self, view):
+        link = {rules.CONNECTED: "Connected", rules.CONNECTING: "WFConnection"}.get(view.link)
+        role, io = "Primary" if view.primary else "Secondary", "s" if view.frozen else "r"
+        (self.top / "drbd").write_text(
+            "version: 8.4.11 (api:1/proto:86-101)\n 0: cs:Unconfigured\n\n"
+            f"100: cs:{link or 'StandAlone'} ro:{role}/Unknown ds:{view.disk}/{view.peer_disk}"
+            f" {'C' if link else ' '} {io}-----\n    ns:0 nr:0 dw:0 dr:0 al:0 oos:0\n"
+        )
+
+    def put(self, key, value):
+        self.revision += 1
+        self.items[key] = canned.item(key.encode(), value.encode(), self.revision)
+
+    @property
+    def current(self):
+        return disks.decode_record(from_wire(self.items[KEY]["value"])).current
+
+    def call(self, method, parameters, **_):
+        self.before_call(method := method.rpartition(".")[2])
+        if method == "GetStatus":
+            status = canned.healthy()
+            has_report = "raftd/replicas/shop/node2" in self.items
+            status["members"][1]["reachable"] = has_report or self.is_peer_running
+            return {"status": status | {"node": "node1"}}
+        if not self.has_quorum:
+            raise Failure("there is no quorum", ExitCode.NO_QUORUM)
+        if method == "Range":
+            prefix = from_wire(parameters["prefix"]).decode()
+            found = [self.items[key] for key in sorted(self.items) if key.startswith(prefix)]
+            return {"items": found, "more": False}
+        if method == "Txn":
+            (compare,), (change,) = parameters["compare"], parameters["then"]
+            if compare.get("modified") != self.items.get(KEY, {}).get("modified"):
+                return {"succeeded": False}
+            self.put(KEY, from_wire(change.get("value", "")).decode())
+        return {"succeeded": True, "lease": 1}
+
+    def start(self, words, **_):
+        self.commands.append(line := " ".join(words))
+        if words[1] in {"primary", "secondary"}:
+            self.show(self.copy.look()._replace(primary=words[1] == "primary"))
+        if "write-dev-uuid" in words:
+            self.outputs["read-dev-uuid"] = words[-1]
+        output = next((text for word, text in self.outputs.items() if word in line), "")
+        return SimpleNamespace(returncode=0, communicate=lambda timeout: (output, ""))
+
+    def ran(self, text):
+        return any(text in each for each in self.commands)
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+
+@pytest.fixture
+def host(tmp_path):
+    fake = DiskHost(tmp_path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(copies, "STATUS", str(tmp_path / "drbd"))
+        patch.setattr(copies, "RUN", str(tmp_path / "run/raftd-disk"))
+        for module, name in (copies, "SAVED"), (drbd, "RESOURCES"), (directory, "UNITS"):
+            patch.setattr(module, name, str(tmp_path / name))
+        patch.setattr(files, "TOP", str(tmp_path))
+        patch.setattr(Session, "call", fake.call)
+        patch.setattr(
+            drbd, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": fake.start})
+        )
+        patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
+        patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
+        patch.setattr(directory, "users_of", lambda _: [])
+        patch.setattr(directory, "owners", lambda _: ())
+        patch.setattr(choosing, "CONNECT_S", 0)
+        clock = SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep)
+        patch.setattr("raftd.ha.disk.main.time", clock)
+        patch.setattr("os.fsync", lambda _: None)
+        patch.setattr("os.geteuid", lambda: 0)
+        patch.setattr("syslog.syslog", lambda *_: None)
+        yield fake

@@ -1,0 +1,106 @@
+"""Sets with mounts and triggers, against a systemd that is a list of facts."""
+
+import random
+from types import SimpleNamespace
+
+import pytest
+
+from raftd.ha.agent import obstacles
+from raftd.ha.local import runner
+from raftd.ha.local.stopper import Stopper
+from tests.raftd.ha.agent.elections_host import FakeFiles
+from tests.raftd.ha.local.test_elect_sets import APP, BOOT, IP, graph
+
+MOUNT = "a.mount"
+
+
+class Systemd:
+    """In place of Systemctl. `calls` has the verb and the last word of each."""
+
+    def __init__(self, facts):
+        self.facts, self.calls = set(facts), []
+
+    def ask(self, names, wait):
+        self.calls.append(("show", names[-1]))
+        found = graph(*self.facts)
+        failed = {name for name in names if f"{name} has failed" in self.facts}
+        return [found[n]._replace(state="failed") if n in failed else found[n] for n in names]
+
+    def do(self, wait, *words):
+        self.calls.append((words[0], words[-1]))
+        self.facts -= {f"{name} is active" for name in words if words[0] == "stop"}
+        return f"ExecStart={{ path=/bin/{words[-1]} ; argv[]=x ; ignore_errors=no ; }}"
+
+
+def nothing(*_):
+    return []
+
+
+def find_set(monkeypatch, systemd, *, fences=False):
+    """Returns the runner and its obstacles. The host has only the elected unit's program."""
+    for module in (runner, obstacles):
+        monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
+    files = FakeFiles(SimpleNamespace(elected=APP))
+    files.hints, files.unregistered_agents = dict, list
+    files.lacks = lambda program, _: program != f"/bin/{APP}"
+    host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
+    host.link_problem = lambda unit: f"{unit} has no link"
+    host.recall_spared, host.script = lambda _: {}, lambda _: ""
+    running = runner.Runner(APP, host, files, fences=fences)
+    running.refresh(nothing)
+    return running, obstacles.Obstacles(running, None, host, files)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_set_is_found_again_only_if_another_unit_may_keep_its_mount(monkeypatch, seed):
+    """The lease may be running out, and that search takes many calls."""
+    chance, fences, has_user = random.Random(seed), seed % 3 == 0, seed % 2 == 0
+    facts = [f"{APP} pulls {MOUNT}", f"{APP} is active", f"{MOUNT} is active"]
+    for number in range(chance.randrange(4)):
+        facts += [f"{APP} pulls {number}.service", f"{number}.service part_of {APP}"]
+        facts += [f"{number}.service pulls {MOUNT}"] * chance.randrange(2)
+    systemd = Systemd(facts)
+    running, _ = find_set(monkeypatch, systemd, fences=fences)
+    if has_user:
+        systemd.facts |= {f"dump.service pulls {MOUNT}", "dump.service is active"}
+    systemd.calls.clear()
+
+    assert Stopper(running, running._host).stop(nothing) == []
+    is_kept = has_user and not fences
+    assert (f"{MOUNT} is active" in systemd.facts) == is_kept
+    if not is_kept:
+        assert [verb for verb, _ in systemd.calls] == ["stop", "show", "stop", "show"]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_set_needs_the_programs_that_its_triggers_start_but_no_side_job(monkeypatch, seed):
+    chance, facts, needed, failed = random.Random(seed), [], [], []
+    for job in "abc":
+        trigger, service = f"{job}.{chance.choice(('timer', 'socket', 'path'))}", f"{job}.service"
+        starter = chance.choice((APP, APP, BOOT, "nothing.target"))
+        facts += [f"{starter} pulls {trigger}", f"{trigger} part_of {APP}"]
+        facts += [f"{trigger} triggers {service}", *[f"{service} has failed"] * chance.randrange(2)]
+        if starter == APP:
+            needed.append(f"/bin/{service} is missing")
+            failed += [f"has failed ({needed[-1]})"] * (f"{service} has failed" in facts)
+    _, found = find_set(monkeypatch, Systemd(facts))
+    found.look(nothing, fences=False, hurries=False)
+    assert (found.found, found.failure) == (tuple(needed), next(iter(failed), ""))
+
+
+@pytest.mark.parametrize("is_tunnel_up", [False, True])
+def test_a_link_is_not_required_if_the_start_may_create_it(monkeypatch, is_tunnel_up):
+    facts = [f"{APP} pulls {IP}", f"{IP} pulls vpn.service", f"vpn.service before {IP}"]
+    systemd = Systemd([*facts, *["vpn.service is active"] * is_tunnel_up])
+    _, found = find_set(monkeypatch, systemd)
+    found.look_at_files(nothing)
+    assert found.look_at_links() == (f"{IP} has no link",) * is_tunnel_up
+
+
+def test_the_dependency_that_prevented_a_start_is_identified(monkeypatch):
+    facts = [f"{APP} requires a.service", "a.service requires b.service", f"{APP} pulls c.service"]
+    systemd = Systemd([*facts, "c.service has failed"])
+    running, _ = find_set(monkeypatch, systemd)
+    assert running.failed_dependency(nothing) == ""
+    systemd.facts.add("b.service has failed")
+    assert running.failed_dependency(nothing) == "its dependency b.service has failed"

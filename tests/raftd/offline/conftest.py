@@ -1,0 +1,33 @@
+"""Data directories for the tests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftd.offline import stopped
+from tests.raftd.offline.node import fill
+
+
+@pytest.fixture(autouse=True)
+def _small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each new log begins with a segment full of zeros."""
+    monkeypatch.setattr(stopped, "_SEGMENT_BYTES", 1 << 20)
+
+
+@pytest.fixture
+def directory(tmp_path: Path) -> Path:
+    """The data directory of n1, which was stopped cleanly."""
+    fill(tmp_path / "n1")
+    return tmp_path / "n1"
+
+
+@pytest.fixture
+def damaged(directory: Path) -> Path:
+    """The same with a changed bit in the second segment of the log."""
+    second = sorted((directory / "wal").iterdir())[1]
+    data = bytearray(second.read_bytes())
+    data[900] ^= 1
+    second.write_bytes(data)
+    return directory

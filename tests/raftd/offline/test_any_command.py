@@ -1,0 +1,101 @@
+"""What `raftd inspect`, `repair` and `recover` have in common."""
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.raftd.offline.node import raftd, reopen
+
+COMMANDS = ["inspect", "repair", "recover"]
+
+
+def test_nothing_changes_without_a_confirmation(directory: Path) -> None:
+    def content() -> dict[Path, bytes]:
+        files = [path for path in directory.rglob("*") if path.is_file() and path.name != "lock"]
+        return {path: path.read_bytes() for path in files}
+
+    before = content()
+    for command in COMMANDS:
+        raftd(command, directory)
+    assert content() == before
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_running_node(directory: Path, command: str) -> None:
+    """pitfall 76: the tools leave it alone, and say which process it is."""
+    disk = reopen(directory)
+    result = raftd(command, directory)
+    disk.close()
+    assert result.exit_code == 75
+    assert f"PID {os.getpid()}" in result.stderr
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_no_data_directory(tmp_path: Path, command: str) -> None:
+    missing = tmp_path / "missing"
+    result = raftd(command, missing)
+    assert (result.exit_code, result.stderr) == (64, f"error: {missing}: no such directory\n")
+    (tmp_path / "passwd").touch()
+    result = raftd(command, tmp_path)
+    assert (result.exit_code, result.stderr) == (
+        65,
+        f"error: {tmp_path}: not a raftd data directory.\n",
+    )
+    assert [path.name for path in tmp_path.iterdir()] == ["passwd"], "no file was made"
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_hostile_files(directory: Path, command: str) -> None:
+    """pitfall 77: the command ends with one sentence. It never hangs or shows a traceback."""
+    for name in ("node-id", "peers", "hard-state", "wal", "snapshots"):
+        for trick in ("fifo", "directory", "loop", "zeros", "random", "file"):
+            copy = directory.parent / f"{name}-{trick}"
+            shutil.copytree(directory, copy)
+            _replace(copy / name, trick)
+            result = raftd(command, copy)
+            if (name, trick) == ("snapshots", "directory"):
+                assert result.exit_code in {0, 64}, "the log has all entries"
+                continue
+            assert result.exit_code in {65, 74}, (name, trick, result.output)
+            assert result.stderr.startswith("error: ")
+
+
+def _replace(target: Path, trick: str) -> None:
+    shutil.rmtree(target) if target.is_dir() else target.unlink()
+    match trick:
+        case "fifo":
+            os.mkfifo(target)
+        case "directory":
+            target.mkdir()
+        case "loop":
+            target.symlink_to(target)
+        case "zeros":
+            target.write_bytes(bytes(5000))
+        case "random":
+            target.write_bytes(random.Random(1).randbytes(9000))
+        case "file":
+            target.write_bytes(b"raftd node-id 99999999999 00000000\n{}")
+
+
+@pytest.mark.parametrize(
+    ("number", "status"),
+    [(errno.EACCES, 64), (errno.ENOSPC, 75), (errno.EDQUOT, 75), (errno.EIO, 74)],
+)
+def test_errors_of_the_operating_system(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, status: int
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(number, os.strerror(number), str(tmp_path))
+
+    monkeypatch.setattr("raftd.offline.offline.Stopped", fail)
+    result = raftd("inspect", tmp_path)
+    assert (result.exit_code, result.stderr) == (
+        status,
+        f"error: {tmp_path}: {os.strerror(number)}\n",
+    )

@@ -1,0 +1,63 @@
+"""`raftd inspect` shows what is in a data directory, and changes nothing."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.raftd.offline.node import raftd
+
+
+def test_a_whole_directory(directory: Path) -> None:
+    result = raftd("inspect", directory)
+    assert result.exit_code == 0
+    assert re.search(r"Node +n1, stopped cleanly at entry 60", result.stdout)
+    assert re.search(r"Log +entries 1 to 60", result.stdout)
+    assert re.search(r"Snapshot +up to entry 20 of term 1", result.stdout)
+    assert "sealed" in result.stdout
+    assert result.stdout.endswith("and the node can start.\n")
+
+
+def test_a_damaged_directory(damaged: Path) -> None:
+    result = raftd("inspect", damaged)
+    assert result.exit_code == 65
+    assert "checksum" in result.stderr
+    assert "may be corrupt or missing" in result.stderr
+    assert raftd("inspect", damaged, "--entries", "1-3").stdout.count("put") == 3
+
+
+def test_a_damaged_directory_as_json(damaged: Path) -> None:
+    result = raftd("inspect", damaged, "--json")
+    assert result.exit_code == 65
+    found = json.loads(result.stdout)
+    assert (found["whole"], found["node"], found["last_index"]) == (False, "n1", None)
+    assert [each["state"] for each in found["segments"]][:2] == ["sealed", "damaged"]
+
+
+def test_entries(directory: Path) -> None:
+    result = raftd("inspect", directory, "--entries", "3-5")
+    assert [line.split()[0] for line in result.stdout.splitlines()] == ["INDEX", "3", "4", "5"]
+    assert "put key4, 60 bytes" in result.stdout
+    assert "root@n1" in result.stdout, "users have names, as in `raftctl log`"
+
+
+@pytest.mark.parametrize(
+    ("wanted", "message"),
+    [
+        ("x", "'x' is not an index or a range"),
+        ("3-1", "'3-1' ends before it begins."),
+        ("61", "error: cannot find entry 61: the log has entries 1 to 60\n"),
+        ("70-80", "error: cannot find entries 70 to 80: the log has entries 1 to 60\n"),
+    ],
+)
+def test_entries_that_do_not_exist(directory: Path, wanted: str, message: str) -> None:
+    result = raftd("inspect", directory, "--entries", wanted)
+    assert (result.exit_code, result.stdout) == (64, "")
+    assert message in result.stderr
+
+
+def test_a_range_that_begins_in_the_log(directory: Path) -> None:
+    assert len(raftd("inspect", directory, "--entries", "60-80").stdout.splitlines()) == 2

@@ -1,0 +1,68 @@
+"""Pages of the history are right and cost the same anywhere. Costs are steps of SQLite."""
+
+import random
+from contextlib import closing
+
+import pytest
+
+from raftd.state_machine.kv import history
+from raftd.state_machine.kv.commands import Compare, Delete, OnBehalf, Put, Trim, Txn
+from raftd.state_machine.kv.queries import History
+from raftd.state_machine.sqlite import SqliteState
+from tests.raftd.state_machine.kv.store import run
+
+
+@pytest.fixture
+def store(tmp_path):
+    with closing(SqliteState(tmp_path, durable=False)) as store:
+        yield store
+
+
+def steps(store, function, *arguments):
+    counted = []
+    store._writer.set_progress_handler(lambda: counted.append(1), 100)
+    function(store._writer.cursor(), *arguments)
+    store._writer.set_progress_handler(None, 0)
+    return len(counted)
+
+
+@pytest.mark.parametrize("first_steps", [1, 4, 256])
+def test_every_page_is_a_part_of_all_events(store, monkeypatch, first_steps):
+    monkeypatch.setattr(history, "FIRST_STEPS", first_steps)
+    dice = random.Random(first_steps)
+    keys = [b"a", b"ab", b"abc", b"b", b"\xff"]
+    for _ in range(400):
+        chosen = dict.fromkeys(dice.choices(keys, (1, 5, 20, 100, 2), k=2))
+        changes = (Delete(key) if dice.random() < 0.1 else Put(key, b"") for key in chosen)
+        run(store, Txn((), tuple(changes)))
+    run(store, Trim(80))
+    rows = store._writer.execute("SELECT id >> 16, key FROM events ORDER BY id DESC").fetchall()
+    for _ in range(300):
+        key, prefix, before = dice.choice(keys), dice.random() < 0.5, dice.randint(1, 450)
+        limit = dice.choice((1, 7, 1000))
+        page = history.history(store._writer.cursor(), History(key, prefix, before, limit))
+        all_ = [r for r in rows if r[0] < before and (r[1][: len(key)] if prefix else r[1]) == key]
+        expected = [row for row in all_ if row[0] >= all_[:limit][-1][0]]
+        assert [(event.revision, event.key) for event in page.events] == expected
+        assert page.more == (expected != all_)
+
+
+def test_a_page_costs_no_more_in_a_longer_history(store):
+    pages = History(b"p/", True, 4, 100), History(b"p/", True, None, 100), History(b"quiet")
+    run(store, Put(b"quiet", b""))
+    costs = []
+    for rounds in 30, 170:
+        run(store, *[Txn((), tuple(Put(b"p/%d" % n, b"") for n in range(100)))] * rounds)
+        costs.append([steps(store, history.history, page) for page in pages])
+    assert all(long <= short + 5 for short, long in zip(*costs, strict=True))
+
+
+def test_a_transaction_reads_each_lock_once_and_not_too_many(store, monkeypatch):
+    run(store, Txn((), tuple(Put(b"p/q/%d" % n, b"") for n in range(1000))))
+    monkeypatch.setattr("raftd.state_machine.kv.tables.MAX_LOCK_KEYS", 1500)
+    same = Txn(tuple(Compare(b"p", "held", "=", n) for n in range(1000)), ())
+    both = Txn((Compare(b"p", "held", "=", 0), Compare(b"p/q", "held", "=", 0)), ())
+    once, refused, released = run(store, OnBehalf(same, 0), OnBehalf(both, 0), both)
+    assert once.failed == (tuple(range(1, 1000)),)
+    assert refused.code == "reads-too-much"
+    assert released.failed == ((),)

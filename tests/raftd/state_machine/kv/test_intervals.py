@@ -1,0 +1,156 @@
+"""Requests on intervals give what a model gives, and stay within their limits."""
+
+from contextlib import closing
+from itertools import product
+from random import Random
+
+import pytest
+
+from raftd.errors import Code
+from raftd.state_machine import sqlite
+from raftd.state_machine.kv import intervals, selecting, transacting
+from raftd.state_machine.kv.commands import (
+    MAX_CHANGES,
+    Assign,
+    Compact,
+    Condition,
+    Decided,
+    Get,
+    LeaseGrant,
+    OnBehalf,
+    Put,
+    Remove,
+    Select,
+    Transaction,
+    Trim,
+    encode,
+)
+from raftd.state_machine.kv.describe import describe
+from raftd.state_machine.kv.queries import Following, Scope, decode_answer
+from raftd.state_machine.sqlite import SqliteState
+from tests.raftd.state_machine.kv.interval_model import Model, Requests, as_modelled, contains
+from tests.raftd.state_machine.kv.store import run
+
+KEYS = (b"a", b"a\0", b"ab", b"b", b"raftd", b"raftd0", b"z", b"\xff")
+BOUNDS = (b"\0", b"\0", b"raftd/", b"raftd/x", b"raftd/y", b"\xff\xff")
+ALL = b"\0", b"\0"
+
+
+@pytest.fixture
+def store(tmp_path):
+    with closing(SqliteState(tmp_path, durable=False)) as state:
+        yield state
+
+
+def ask(store, query):
+    answer = decode_answer(store.read(encode(query)))
+    return getattr(answer, "code", answer)
+
+
+def change(store, command):
+    (result,) = run(store, OnBehalf(command, 998, "client"))
+    if not isinstance(result, Decided):
+        return getattr(result, "code", None)
+    reads = transacting.reads(command, result)
+    return transacting.outcome(command, result, ask(store, reads).found if reads else ())
+
+
+def do(store, *steps):
+    return change(store, Transaction((), steps))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_random_requests(store, seed):
+    random = Random(seed)
+    run(store, LeaseGrant(1), LeaseGrant(1), Put(b"raftd/x", b"own"))
+    model, requests = Model((1, 2)), Requests(random, KEYS, BOUNDS, (1, 2))
+    for number in range(400):
+        requests.newest = newest = store.last_applied
+        for query in requests.select(), requests.transaction(writes=False):
+            assert ask(store, query) == model.read(query, newest), query
+        scope, after = Scope(*requests.interval(), True), max(model.first, requests.revision())
+        followed = ask(store, Following(b"", True, after, scope, 1 << 20))
+        assert as_modelled(followed.events) == model.watched(scope, after, followed.last)
+        revision = requests.revision()
+        if number % 70 == 69:
+            run(store, Trim(revision))
+            model.trim(revision, newest + 1)
+        elif number % 50 < 2:
+            assert change(store, Compact(revision)) == model.compact(revision, newest + 1)
+        else:
+            txn = requests.transaction()
+            assert change(store, txn) == model.apply(txn, newest + 1), txn
+            assert describe(encode(OnBehalf(txn, 0))).isprintable()
+    assert len(model.events) > 300
+    assert ask(store, Get(b"raftd/x")).items
+
+
+def test_watchers_are_found_for_each_key_of_their_interval():
+    keys = sorted({*KEYS, *BOUNDS})
+    for key, end in product(keys, [b"", *keys]):
+        expected = [each for each in keys if contains(Select(key, end), each)]
+        assert [
+            k for low, high in intervals.runs(keys, key, end) for k in keys[low:high]
+        ] == expected
+        assert all(each.startswith(intervals.common_prefix(key, end)) for each in expected)
+    assert intervals.common_prefix(b"pods/", b"pods0") == b"pods/"
+
+
+def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
+    run(store, *(Put(b"%05d" % n, bytes(200)) for n in range(MAX_CHANGES + 1)))
+    assert do(store, Remove(*ALL)) == Code.TOO_MANY_KEYS
+    assert do(store, Remove(b"00001", b"\0"), Assign(b"0", b"")) == Code.TOO_MANY_KEYS
+    many = (Condition(*ALL, "version", "=", 1),) * 1000
+    assert change(store, Transaction(many, ())) == Code.READS_TOO_MUCH
+    read, removed = do(store, Select(*ALL), Remove(b"00001", b"\0", True)).results
+    assert (len(read.items), read.more) == (MAX_CHANGES + 1, False)
+    assert removed.items == read.items[1:]
+    watch = Following(b"", True, store.last_applied - 1, None, 1 << 20)
+    assert ask(store, watch) == Code.READS_TOO_MUCH
+
+
+def test_an_answer_that_is_too_much_is_refused_and_never_cut(store, monkeypatch):
+    limits = {"PLAIN_BYTES": 0, "MAX_BYTES": 3000, "MAX_KEYS": 3, "MAX_SORTED_KEYS": 2}
+    for name, value in limits.items():
+        monkeypatch.setattr(selecting, name, value)
+    run(store, *(Put(key, bytes(1000)) for key in KEYS))
+    page = Select(*ALL, 2)
+    assert ask(store, page).more
+    assert len(ask(store, Select(*ALL, 3)).listing.events) == 3
+    assert len(ask(store, Select(*ALL, 2, sort="version")).listing.events) == 2
+    for query in (
+        Select(*ALL),
+        Select(*ALL, 4),
+        Select(*ALL, 3, sort="version"),
+        Select(*ALL, 1, sort="value"),
+        Transaction((), (page, page)),
+    ):
+        assert ask(store, query) == Code.READS_TOO_MUCH
+    monkeypatch.setattr(selecting, "thread_time", iter(range(9)).__next__)
+    assert ask(store, Transaction((), (Select(b"none"),) * 3)) == Code.READS_TOO_MUCH
+
+
+def test_a_small_command_copies_little_and_checkpoints_count_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 3 << 20)
+    with closing(SqliteState(tmp_path)) as store:
+        run(store, Put(b"k", bytes(1 << 20)))
+        keep = Assign(b"k", b"", keep_value=True)
+        assert not store.wants_checkpoint()
+        assert do(store, keep, keep).succeeded
+        assert store.wants_checkpoint()
+        assert do(store, *[keep] * 17) == Code.READS_TOO_MUCH
+        compare = (Condition(b"k", b"", "value", ">", b""),) * 17
+        assert change(store, Transaction(compare, ())) == Code.READS_TOO_MUCH
+
+
+def test_the_log_shows_intervals_and_no_values():
+    txn = Transaction(
+        (Condition(b"a", b"b", "value", "=", b"secret"),),
+        (Assign(b"k", b"secret", keep_lease=True), Remove(b"x", b"\0")),
+        (Select(b"k"),),
+    )
+    assert describe(encode(OnBehalf(txn, 0, "patroni"))) == (
+        "if value of all keys from a to before b = 6 bytes: put k, 6 bytes, the same lease;"
+        " delete all keys from x on; else get k (client patroni)"
+    )

@@ -1,0 +1,133 @@
+"""What makes the state durable, and what happens to it when that fails."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sqlite3
+import threading
+from pathlib import Path
+
+import pytest
+
+from raftd.state_machine import sqlite
+from raftd.state_machine.kv.commands import Range
+from raftd.state_machine.sqlite import SqliteState
+from raftd.state_machine.state_machine import StateLost
+from tests.raftd.state_machine.test_files import fill, items, numbered
+
+
+class Syncs:
+    """In place of os.fsync, which SQLite does not use: what was synced, and what fails."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *, failing: str = "") -> None:
+        self.names: list[str] = []
+        self._failing = failing
+        self._fsync = os.fsync
+        monkeypatch.setattr(os, "fsync", self)
+
+    def __call__(self, handle: int) -> None:
+        name = Path(f"/proc/self/fd/{handle}").readlink().name
+        self.names.append(name)
+        if name == self._failing:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        self._fsync(handle)
+
+
+def fill_until_due(store: SqliteState) -> None:
+    batches = 0
+    while not store.wants_checkpoint():
+        fill(store, 20, size=1000)
+        batches += 1
+    assert batches > 1
+
+
+def test_with_checkpoints_the_write_ahead_log_does_not_grow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SQLite itself takes none."""
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1 << 20)
+    store = SqliteState(tmp_path)
+    for _ in range(5):
+        fill_until_due(store)
+        store.checkpoint(False)
+        fill(store, 1)
+        store.checkpoint(True)
+    assert (tmp_path / "kv.db-wal").stat().st_size < 2 << 20
+    store.close()
+
+
+def test_a_reader_that_needs_the_write_ahead_log_does_not_cause_one_checkpoint_after_the_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1 << 20)
+    store = SqliteState(tmp_path)
+    fill(store, 1)
+    reader = sqlite3.connect(tmp_path / "kv.db", isolation_level=None)
+    reader.execute("BEGIN")
+    reader.execute("SELECT * FROM position").fetchall()
+    fill_until_due(store)
+    store.checkpoint(True)
+    assert not store.wants_checkpoint()
+    reader.close()
+    store.close()
+
+
+def test_entries_are_applied_beside_a_checkpoint(tmp_path: Path) -> None:
+    store = SqliteState(tmp_path)
+    fill(store, 5000)
+    thread = threading.Thread(target=store.checkpoint, args=(False,))
+    thread.start()
+    for _ in range(200):
+        fill(store, 10)
+    thread.join()
+    store.checkpoint(True)
+    assert [(item.key, item.modified) for item in items(store, Range(b""))] == numbered(1, 1000)
+    assert store.last_applied == 7000
+    store.close()
+
+
+@pytest.mark.parametrize("failing", ["kv.db", "kv.db-wal"])
+def test_a_sync_that_fails_is_the_end_of_the_state(
+    failing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """pitfall 65: what is left of it in memory looks durable to the next sync."""
+    store = SqliteState(tmp_path / "state")
+    fill(store, 5)
+    with monkeypatch.context() as patch:
+        Syncs(patch, failing=failing)
+        with pytest.raises(StateLost, match="cannot sync the state") as raised:
+            store.checkpoint(False)
+    assert raised.value.errno == errno.EIO
+    assert not (tmp_path / "state" / "kv.db").exists()
+    store.close()
+    store = SqliteState(tmp_path / "state")
+    assert store.last_applied == 0
+    store.close()
+
+
+def test_a_snapshot_of_what_cannot_be_synced_does_not_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its pages came from memory, and the disk may never have had them."""
+    store = SqliteState(tmp_path / "state")
+    fill(store, 5)
+    with monkeypatch.context() as patch:
+        Syncs(patch, failing="kv.db-wal")
+        with pytest.raises(StateLost):
+            store.snapshot(tmp_path / "snapshot")
+    store.close()
+
+
+def test_the_old_write_ahead_log_never_meets_a_new_state(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The old files are gone for good before another one has their name."""
+    store = SqliteState(tmp_path / "state")
+    store.snapshot(tmp_path / "snapshot")
+    fill(store, 5)
+    syncs = Syncs(monkeypatch)
+    store.restore(tmp_path / "snapshot")
+    assert syncs.names == ["kv.db.new", "state", "state", "state"]
+    assert store.last_applied == 0
+    store.close()

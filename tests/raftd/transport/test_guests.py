@@ -1,0 +1,98 @@
+"""The one request of a caller without a certificate."""
+
+import pytest
+import trio
+
+from raftd.transport import acceptor, guests
+from raftd.transport.guests import Unreachable, WrongCertificate, ask
+from raftd.transport.trust import Trust, fingerprint
+from tests.raftd.transport.keys import client_context, key_of, listing
+from tests.raftd.transport.test_hostile import connect, until_closed
+from tests.raftd.transport.wire import REQ_HELLO, frame, member, pair, port_of, until
+from tests.support.certificates import needs_openssl
+
+pytestmark = [pytest.mark.system, needs_openssl]
+
+
+def welcome(node):
+    heard = []
+
+    async def handler(request, ip):
+        heard.append((request, ip))
+        if request == b"wait":
+            await trio.sleep_forever()
+        assert request != b"fail"
+        return request * 100
+
+    node.answer_guests(handler)
+    return heard
+
+
+async def ask_a(node, request):
+    return await ask(node.address, [fingerprint(key_of("a").certificate)[:16]], request)
+
+
+async def test_a_guest_is_answered_even_after_a_handler_has_failed():
+    async with pair() as (a, b):
+        heard = welcome(a)
+        with pytest.raises(Unreachable, match="closed the connection") as caught:
+            await ask_a(a, b"fail")
+        assert caught.value.sent
+        assert await ask_a(a, bytes(4096)) == bytes(409_600)
+        a.set_trust(listing("a"))
+        assert await b.ask_as_guest("a", b"x") == b"x" * 100
+        assert heard[-1] == (b"x", "127.0.0.1")
+
+
+async def test_a_node_with_another_certificate_gets_nothing():
+    async with member("b", listing("b")) as b:
+        heard = welcome(b)
+        for expected in (fingerprint(key_of("a").certificate), b""):
+            with pytest.raises(WrongCertificate):
+                await ask(b.address, [expected], b"secret")
+        assert not heard
+
+
+async def test_guests_need_a_handler_and_listed_certificates():
+    async with member("a", listing("a")) as a:
+        with pytest.raises(Unreachable):
+            await ask_a(a, b"x")
+        heard = welcome(a)
+        a.set_trust(Trust())
+        with pytest.raises(Unreachable):
+            await ask_a(a, b"x")
+        assert not heard
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"\0\0\0\5half", (4097).to_bytes(4) + bytes(4097), REQ_HELLO + frame(b"x")],
+    ids=["incomplete", "too large", "like a member"],
+)
+async def test_other_bytes_of_a_guest_reach_nobody(data, mock_clock):
+    mock_clock.rate, senders = 1, []
+    async with member("a", listing("a"), senders=senders) as a:
+        heard = welcome(a)
+        async with trio.SSLStream(await connect(port_of(a)), client_context()) as guest:
+            await guest.send_all(data)
+            await trio.sleep(0.05)
+            mock_clock.jump(acceptor.PATIENCE)
+            with trio.fail_after(20):
+                await until_closed(guest)
+        assert heard == senders == []
+
+
+async def test_only_a_few_guests_are_served_at_a_time_and_not_for_long(mock_clock):
+    async def unanswered(request):
+        with pytest.raises(Unreachable, match="closed the connection"):
+            await ask_a(a, request)
+
+    async with member("a", listing("a")) as a:
+        heard, mock_clock.rate = welcome(a), 0.2
+        async with trio.open_nursery() as nursery:
+            for _ in range(guests.MAX_GUESTS):
+                nursery.start_soon(unanswered, b"wait")
+            await until(lambda: len(heard) == guests.MAX_GUESTS)
+            await unanswered(b"x")
+            mock_clock.jump(guests.ANSWER_TIMEOUT)
+        assert await ask_a(a, b"x") == b"x" * 100

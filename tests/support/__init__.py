@@ -1,0 +1,1 @@
+"""Fixtures, fakes and pytest plugins that several folders of tests share."""

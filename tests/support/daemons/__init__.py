@@ -1,0 +1,1 @@
+"""Starts real nodes and clusters on loopback, and calls them."""
