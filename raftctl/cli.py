@@ -102,7 +102,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return ExitCode.OK
     except OSError as error:
         _discard_output()
-        return _say(f"cannot write to standard output: {error.strerror}", ExitCode.FAILED)
+        return _print_error(f"cannot write to standard output: {error.strerror}", ExitCode.FAILED)
     return code
 
 
@@ -123,13 +123,13 @@ def _run(argv: Sequence[str] | None) -> int:
     except Exception as error:
         if os.environ.get(_COMPLETION, "").endswith("_complete"):
             return ExitCode.FAILED  # a message would appear in the user's command line
-        return _told(error)
+        return _report(error)
     finally:
         session.close()
     return result if isinstance(result, int) else ExitCode.OK
 
 
-def _told(error: Exception) -> int:
+def _report(error: Exception) -> int:
     """Print a message for the error, and return the matching exit status."""
     match error:
         case Failure():
@@ -140,7 +140,7 @@ def _told(error: Exception) -> int:
             return ExitCode.INTERRUPTED
         case OSError():  # click failed to print help, or file descriptors or memory ran out
             _discard_output()
-            return _say(f"cannot continue: {error.strerror or error}", ExitCode.FAILED)
+            return _print_error(f"cannot continue: {error.strerror or error}", ExitCode.FAILED)
     if os.environ.get("RAFTCTL_DEBUG"):
         raise error
     sentence = (
@@ -152,9 +152,9 @@ def _told(error: Exception) -> int:
 def _usage(error: click.UsageError) -> int:
     sentence = error.format_message()
     if isinstance(error, click.NoSuchOption):
-        from raftctl.parsing import slips  # noqa: PLC0415 - rarely needed
+        from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
 
-        sentence = slips.no_option(error.option_name, error.possibilities or ())
+        sentence = suggestions.no_option(error.option_name, error.possibilities or ())
     code = _fail(sentence, ExitCode(error.exit_code))
     if error.ctx is not None:
         print(f"Try '{error.ctx.command_path} --help'.", file=sys.stderr)
@@ -165,10 +165,10 @@ def _fail(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
     """Flush standard output, then print an error with each note on its own line."""
     if sys.stdout is not None:
         sys.stdout.flush()
-    return _say(sentence, code, notes)
+    return _print_error(sentence, code, notes)
 
 
-def _say(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
+def _print_error(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
     try:
         print(f"raftctl: {clean(sentence)}", *map(clean, notes), sep="\n", file=sys.stderr)
     except OSError:

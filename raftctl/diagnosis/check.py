@@ -11,7 +11,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Finding, Status
+    from raftd.ha.cluster.responses import Finding, Status
 
 
 class State(enum.IntEnum):
@@ -23,7 +23,7 @@ class State(enum.IntEnum):
     UNKNOWN = 3
 
 
-def judge(status: Status) -> tuple[State, str]:
+def evaluate(status: Status) -> tuple[State, str]:
     """Return the state of the cluster and a one-line explanation."""
     found = findings.of(status)
     if not found:

@@ -24,7 +24,7 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Finding
+    from raftd.ha.cluster.responses import Finding
 
 SYSTEM_DIRECTORY = Path("/etc/raftd")
 _PATIENCE_S = 60

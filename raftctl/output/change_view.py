@@ -8,7 +8,7 @@ from raftctl.output import table
 from raftctl.output.table import Cell, Column, Paint
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Change, Quorum
+    from raftd.ha.cluster.responses import Change, Quorum
 
 _COLUMNS = (
     Column(""),

@@ -11,7 +11,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster.findings import CRITICAL
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Finding
+    from raftd.ha.cluster.responses import Finding
 
 
 def look(finding: Finding) -> str:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from raftd.ha.cluster.encoding import from_wire, wire
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item
+    from raftd.ha.cluster.responses import Item
 
 
 def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:

@@ -12,7 +12,7 @@ from raftd.ha.base.text import columns, cut, readable
 from raftd.ha.cluster import encoding
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item
+    from raftd.ha.cluster.responses import Item
 
 _HEADS = (Column("REVISION", right=True), Column("KEY"), Column("VALUE"))
 _WITH_LEASES = (*_HEADS[:2], Column("LEASE", right=True), _HEADS[2])

@@ -15,7 +15,7 @@ from raftctl.output.log_view import EntryLines
 from raftctl.output.printer import Printer
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Entry
+    from raftd.ha.cluster.responses import Entry
 
 _FINAL = {"applied", "truncated"}
 Key = tuple[int, int]

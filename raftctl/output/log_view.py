@@ -17,7 +17,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.text import clean, columns, cut
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Entry, LogInfo, Segment
+    from raftd.ha.cluster.responses import Entry, LogInfo, Segment
 
 _STATES = ("uncommitted", "committed", "applied", "truncated")
 _LOOKS = {"committed": "strong", "applied": "good", "truncated": "struck"}

@@ -17,7 +17,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Member, Status
+    from raftd.ha.cluster.responses import Member, Status
 
 _Table = tuple[Sequence[Column], Sequence[Row]]
 _MEMBER = Column("MEMBER")

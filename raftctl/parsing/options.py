@@ -208,9 +208,9 @@ class Group(_WithGlobalOptions, click.Group):
         name = args[0]
         is_missing = not name.startswith("-") and self.get_command(ctx, name) is None
         if is_missing and not ctx.resilient_parsing:  # not while the shell completes a word
-            from raftctl.parsing import slips  # noqa: PLC0415 - rarely needed
+            from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
 
-            ctx.fail(slips.no_command(ctx.command_path, name, self.list_commands(ctx)))
+            ctx.fail(suggestions.no_command(ctx.command_path, name, self.list_commands(ctx)))
         return super().resolve_command(ctx, args)
 
 

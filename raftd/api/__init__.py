@@ -7,7 +7,7 @@ and kv/store.py. To follow a lock, read leases.py, renewer.py and locks.py in le
 
 base/
     access, rights                      who may do what
-    limits, answer                      bounds on parameters and memory, and the result of a call
+    limits, pending_result              bounds on parameters and memory, and the result of a call
     budget, poller                      fair sharing of a listener among its connections
 kv/
     store, intervals                    reads and writes, by prefix and by etcd's key ranges

@@ -16,7 +16,7 @@ Modules by job:
     Wire formats  grpc, gateway (JSON), json_form, messages (protobuf classes), status (errors)
     Access        admission (TLS and the client list), callers (tokens), auth (logins),
                   attempts (rate limit for passwords)
-    Keys          kv (handlers), operations (requests), responses, short (fast path),
+    Keys          kv (handlers), operations (requests), responses, fast_path,
                   streaming (responses too large for memory)
     Watches       watch, events
     Leases        leases, locks (the Lock and Election services), lock_guard

@@ -1,6 +1,6 @@
 """`Call`: one call of an etcd method, in either protocol. grpc.py and gateway.py add the encodings.
 
-A quick handler passes an `Answer` to `Call.answer`, which needs no task. Other handlers are
+A quick handler passes a `PendingResult` to `Call.answer`, which needs no task. Other handlers are
 coroutines, and are canceled when the client disconnects. A handler fails by raising an exception.
 """
 
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 import trio
 
 from raftd.api.base.access import Caller
-from raftd.api.base.answer import Answer
+from raftd.api.base.pending_result import PendingResult
 from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.messages import Message
@@ -206,7 +206,7 @@ class Call(ABC):
 
     # ---- quick handlers
 
-    def answer(self, answer: Answer[T], then: Callable[[Call, T], object]) -> None:
+    def answer(self, answer: PendingResult[T], then: Callable[[Call, T], object]) -> None:
         """Call `then` with the answer's value once it is available. `then` must send the reply."""
         self.exchange.retain()
         if self.on_done is None:  # a call that holds up others at the gate must not wait for room

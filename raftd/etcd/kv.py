@@ -1,6 +1,6 @@
 """The KV service: operations.py decodes a request, a handler here runs it, responses.py replies.
 
-short.py is a fast path that does all three steps for the most common requests.
+fast_path.py does all three steps for the most common requests.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from raftd.state_machine.kv.queries import Found, Transacted
 
 
 def get_range(call: Call, request: Message) -> None:
-    if not call.port.short.get(call, request):
+    if not call.port.fast_path.get(call, request):
         read(call, select_of(request), stale=request.serializable)
 
 
@@ -47,7 +47,7 @@ def _guard(select: Select, call: Call, found: Found) -> None:
 
 
 def put(call: Call, request: Message) -> None:
-    if call.port.short.put(call, request):
+    if call.port.fast_path.put(call, request):
         return
     assign = assign_of(request)
     if assign.keep_value and assign.lease:
@@ -81,7 +81,7 @@ def delete_range(call: Call, request: Message) -> None:
 
 
 def txn(call: Call, request: Message) -> None:
-    if call.port.short.txn(call, request):
+    if call.port.fast_path.txn(call, request):
         return
     wanted = Translation(request)
     _transact(

@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from raftd.api.base.access import Action, Caller, check
-from raftd.api.base.answer import Answer
+from raftd.api.base.pending_result import PendingResult
 from raftd.errors import (
     Busy,
     CallFailed,
@@ -157,7 +157,7 @@ async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | Non
     return own
 
 
-def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> Answer[Transacted]:
+def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> PendingResult[Transacted]:
     is_there = Condition(key, b"", "created", ">", 0)
     if value is not None:
         is_there = Condition(key, b"", "value", "=", value)
@@ -184,7 +184,7 @@ async def _is_first(call: Call, name: bytes, own: Item) -> bool:
     return False
 
 
-def _leave(call: Call, name: bytes, queued: Answer[Transacted]) -> None:
+def _leave(call: Call, name: bytes, queued: PendingResult[Transacted]) -> None:
     """Remove the key of a client that has given up waiting, unless the key has won meanwhile.
 
     A winning key stays, because another node may already have told the client that it won. The
@@ -203,17 +203,17 @@ def _cleaner(call: Call) -> Caller:
     return replace(call.caller, entry_revision=0)
 
 
-def _oldest(call: Call, name: bytes, revision: int = 0) -> Answer[Found]:
+def _oldest(call: Call, name: bytes, revision: int = 0) -> PendingResult[Found]:
     select = Select(*queue_of(name), 1, revision, sort="created")
     store = call.api.intervals
     return store.select(select, stale=revision > 0, caller=call.caller, timeout=call.timeout)
 
 
-def _transact(call: Call, txn: Transaction) -> Answer[Transacted]:
+def _transact(call: Call, txn: Transaction) -> PendingResult[Transacted]:
     return call.api.intervals.transact(txn, caller=call.caller, timeout=call.port.timeout)
 
 
-async def _patiently(read: Callable[[], Answer[T]]) -> T:
+async def _patiently(read: Callable[[], PendingResult[T]]) -> T:
     """Retry `read` after temporary failures, so that lock waiters survive a leader election."""
     while True:
         with suppress(NoQuorum, Busy, OutcomeUnknown):

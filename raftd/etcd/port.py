@@ -18,11 +18,11 @@ from raftd.etcd.admission import Admission
 from raftd.etcd.attempts import LoginLimiter
 from raftd.etcd.call import Call
 from raftd.etcd.callers import Callers
+from raftd.etcd.fast_path import FastPath
 from raftd.etcd.gate import Gate
 from raftd.etcd.gateway import JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.short import ShortPath
 from raftd.etcd.status import Grpc, Status
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
@@ -72,7 +72,7 @@ class Port:
         self._encoded = b""
         self._encoded_for: object = None
         """The cache key of `_encoded`: the encoding function, the revision and the term."""
-        self.short = ShortPath(self, kv.read)
+        self.fast_path = FastPath(self, kv.read)
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""

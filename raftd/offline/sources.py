@@ -13,7 +13,7 @@ from raftd.exit_status import ExitStatus
 from raftd.offline import offline
 from raftd.offline.clients import say_clients
 from raftd.state_machine import copies, database
-from raftd.state_machine.errors import Damaged
+from raftd.state_machine.errors import CorruptState
 from raftd.state_machine.kv import leases
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage import backup
@@ -89,7 +89,7 @@ class BackupSource:
             REAL_FILES.close(handle)
         try:
             index = copies.verify(path, KeyValueTables(), Path(source.name))
-        except Damaged as error:
+        except CorruptState as error:
             raise InvalidBackup(
                 f"{source.name}: the data in the backup is unusable: {error}"
             ) from error

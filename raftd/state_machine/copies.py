@@ -21,7 +21,7 @@ _SYNC_BYTES = 16 << 20
 
 def verify(path: Path, tables: Tables, name: Path | None = None) -> int:
     """Check the whole file at `path`, which error messages call `name`. Return the index of the
-    last entry applied. Raises Damaged, NotSupported."""
+    last entry applied. Raises CorruptState, NotSupported."""
     with (
         OSErrors(path),
         faults_are_damage(),
@@ -34,7 +34,7 @@ def verify(path: Path, tables: Tables, name: Path | None = None) -> int:
 
 def copy(source: Path, target: Path, tables: Tables) -> None:
     """Copy a state to a new file that a node can use, and sync that. A state of the first release
-    is converted. Raises Damaged, NotSupported, OSError."""
+    is converted. Raises CorruptState, NotSupported, OSError."""
     is_old = database.format_of(source, tables) == formats.FIRST_RELEASE
     if is_old:
         verify(source, tables)

@@ -26,7 +26,7 @@ from pathlib import Path
 from raftd.open_files import patiently
 from raftd.state_machine import features, formats
 from raftd.state_machine.errors import (
-    Damaged,
+    CorruptState,
     OSErrors,
     faults_are_damage,
     files,
@@ -94,7 +94,7 @@ def open_writer(path: Path, tables: Tables, *, durable: bool = True) -> sqlite3.
             if path.exists():
                 return _open_existing(path, tables, durable)
             return _create(path, tables, durable)
-        except Damaged as error:
+        except CorruptState as error:
             logger.warning(
                 "%s is corrupt (%s): rebuilding it from the snapshot and the log", path, error
             )
@@ -134,7 +134,7 @@ def format_of(path: Path, tables: Tables) -> int | None:
         reader = connect(path, mode="ro", immutable=not has_log(path), patience=_PATIENCE)
         with contextlib.closing(reader):
             return formats.identify(reader, path, tables)
-    except (sqlite3.Error, Damaged):
+    except (sqlite3.Error, CorruptState):
         return None
 
 
@@ -156,18 +156,19 @@ def checkpoint(path: Path) -> None:
 
 
 def check(connection: sqlite3.Connection) -> None:
-    """Check the integrity of the whole database. Raises Damaged, sqlite3.Error."""
+    """Check the integrity of the whole database. Raises CorruptState, sqlite3.Error."""
     if (fault := _pragma(connection, "quick_check(1)")) != "ok":
-        raise Damaged(f"SQLite reports corruption: {fault}")
+        raise CorruptState(f"SQLite reports corruption: {fault}")
 
 
 def position(connection: sqlite3.Connection) -> tuple[int, int]:
-    """Return the index and term of the last entry applied. Raises Damaged if they are missing."""
+    """Return the index and term of the last entry applied. Raises CorruptState if they are
+    missing."""
     row = connection.execute(
         "SELECT last_applied_index, last_applied_term FROM position"
     ).fetchone()
     if row is None:
-        raise Damaged("it does not record which entry was applied last")
+        raise CorruptState("it does not record which entry was applied last")
     return row[0], row[1]
 
 
@@ -267,16 +268,18 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
 
 
 def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None:
-    """Check the size of the file, and the position that it states. Raises Damaged."""
+    """Check the size of the file, and the position that it states. Raises CorruptState."""
     # SQLite itself reads zeros from a truncated last page.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
     if (size := path.stat().st_size) != int(pages or 0) * int(page_size or 0):
-        raise Damaged(f"it has {size} bytes, but should have {pages} pages of {page_size} bytes")
+        raise CorruptState(
+            f"it has {size} bytes, but should have {pages} pages of {page_size} bytes"
+        )
     index, term = position(connection)
     if index < 0 or term < 0:
-        raise Damaged(f"its last applied entry is invalid: index {index}, term {term}")
+        raise CorruptState(f"its last applied entry is invalid: index {index}, term {term}")
     if format_ != formats.FIRST_RELEASE and not 1 <= (first := began_at(connection)) <= index + 1:
-        raise Damaged(f"its last applied index is {index}, but its log began at {first}")
+        raise CorruptState(f"its last applied index is {index}, but its log began at {first}")
 
 
 def _create(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:

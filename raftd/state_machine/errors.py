@@ -1,4 +1,5 @@
-"""Translates SQLite's errors into OSErrors or into `Damaged`, and deletes and syncs its files."""
+"""Translates SQLite's errors into OSErrors or into `CorruptState`, and deletes and syncs its
+files."""
 
 from __future__ import annotations
 
@@ -43,7 +44,7 @@ class StateError(OSError):
         return f"{self.strerror}: {self.filename}"
 
 
-class Damaged(ValueError):
+class CorruptState(ValueError):
     """The file is corrupt, or is not a state of raftd. The message gives the details."""
 
 
@@ -158,13 +159,14 @@ def _why_not_opened(path: Path) -> tuple[int, Path]:
 
 @contextlib.contextmanager
 def faults_are_damage() -> Iterator[None]:
-    """Convert SQLite's errors to Damaged, unless it could not access or write the file at all."""
+    """Convert SQLite's errors to CorruptState, unless it could not access or write the file at
+    all."""
     try:
         yield
     except sqlite3.Error as error:
         if _code(error) in _NO_DAMAGE or _extended_code(error) in _WRITING:
             raise
-        raise Damaged(f"SQLite reports corruption: {error}") from error
+        raise CorruptState(f"SQLite reports corruption: {error}") from error
 
 
 def in_words(error: OSError, path: Path) -> StateError:

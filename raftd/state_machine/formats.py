@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 
 from raftd.state_machine import answers, features
-from raftd.state_machine.errors import Damaged
+from raftd.state_machine.errors import CorruptState
 from raftd.state_machine.first_release import tables as old
 from raftd.state_machine.tables import Tables
 
@@ -72,12 +72,12 @@ def hashed_tables(database: Database, tables: Tables) -> list[str]:
 def identify(database: Database, path: Path, tables: Tables) -> int:
     """Return the format of the database, which messages call `path`.
 
-    Raises NotSupported if it is unknown, Damaged if the database is empty, and sqlite3.Error.
+    Raises NotSupported if it is unknown, CorruptState if the database is empty, and sqlite3.Error.
     """
     number, found = _number(database), _schema(database)
     (application,) = database.execute("PRAGMA application_id").fetchone()
     if application != APPLICATION_ID and not found:
-        raise Damaged("it is not a raftd state database")
+        raise CorruptState("it is not a raftd state database")
     levels = {at_level(level): level for level in range(features.SUPPORTED + 1)}
     if application != APPLICATION_ID:
         what = f"the format of another program (SQLite application id {application})"

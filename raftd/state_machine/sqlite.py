@@ -16,7 +16,7 @@ from pathlib import Path
 from raftd.state_machine import answers, copies, database, formats
 from raftd.state_machine.batches import Batches
 from raftd.state_machine.content_hash import content_hash
-from raftd.state_machine.errors import Damaged, OSErrors, StateError, give_up, remove
+from raftd.state_machine.errors import CorruptState, OSErrors, StateError, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.readers import Readers
 from raftd.state_machine.state_machine import Committed
@@ -185,7 +185,7 @@ class SqliteState:
             connection.set_progress_handler(self._must_stop, _STEPS_BETWEEN_LOOKS)
             try:
                 database.check(connection)
-            except Damaged as error:
+            except CorruptState as error:
                 raise give_up(self._path, str(error), errno.EBADMSG) from error
             finally:
                 connection.set_progress_handler(None, 0)
@@ -306,5 +306,5 @@ class SqliteState:
 def _as_snapshot(path: Path) -> Iterator[None]:
     try:
         yield
-    except Damaged as error:
+    except CorruptState as error:
         raise ValueError(f"{path} is not a snapshot of the state: {error}") from error

@@ -213,7 +213,7 @@ class Peer:
         self._ended(slot)
         slot.close()
 
-    async def look_for_trouble(self) -> None:
+    async def diagnose_connection(self) -> None:
         """If there is no connection, find out why, and log it."""
         if self.dialer is not None:
             await self.dialer.diagnose()

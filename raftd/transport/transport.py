@@ -208,7 +208,7 @@ class Transport:
         while True:
             await trio.sleep(LOOK_INTERVAL)
             for peer in list(self._peers.values()):
-                await peer.look_for_trouble()
+                await peer.diagnose_connection()
 
     def set_peer(self, name: str, address: str) -> None:
         """From now on, call the peer `name` at this URL."""

@@ -114,7 +114,7 @@ class Service(NamedTuple):
         return abs(now_ms - since_ms)
 
 
-def judge(
+def evaluate(
     service: Service, now_ms: int, *, down: Collection[str] = (), gone: Collection[str] = ()
 ) -> Condition:
     """Return the condition of a service.

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from raftd.workloads.keys import UNITS
 from raftd.workloads.status import Status
 
-# The steps of a hold: see raftd.ha.agent.holds.
+# The steps of a hold: see raftd.ha.agent.maintenance_mode.
 ASKED, TAKEN, SAVED, RESUMING = "asked", "taken", "saved", "resuming"
 
 # The reasons of a move, which are stored. Any other text describes how the set has failed.

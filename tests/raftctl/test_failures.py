@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.parsing import slips
+from raftctl.parsing import suggestions
 from raftd import __version__
 from raftd.ha.base import exit_codes
 from raftd.ha.cluster import call_errors
@@ -378,7 +378,7 @@ def test_an_unknown_command_gets_a_suggestion(raftctl: Raftctl, words: str, mean
 
 
 def test_each_suggested_command_exists(raftctl: Raftctl) -> None:
-    for meant in set(slips._HABITS.values()):
+    for meant in set(suggestions._HABITS.values()):
         assert raftctl(*meant.split(), "--help").code == 0, meant
 
 

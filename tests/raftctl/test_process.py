@@ -311,7 +311,7 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert {"click", "raftctl", "raftd"} <= packages
     slow = {"trio", "pynng", "msgspec", "rich", "platformdirs", "asyncio", "subprocess", "ssl"}
     assert not packages & slow
-    assert "raftd.ha.cluster.answers" not in imported
+    assert "raftd.ha.cluster.responses" not in imported
     ours = {name for name in imported if re.match(r"raftd\.(?!ha\b)", name)}
     parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
     records = {"keys", "clocks", "reboots"} if words.startswith("status") else {"keys"}

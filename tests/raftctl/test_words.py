@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from raftctl.output import table
 from raftctl.output.table import Cell, Column
 from raftd.ha.base import formats, text
-from raftd.ha.cluster import answers
+from raftd.ha.cluster import responses
 from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
 from tests.support.paths import REPOSITORY
 
@@ -145,18 +145,19 @@ def test_colours_do_not_move_columns() -> None:
 
 
 @pytest.mark.parametrize(
-    "shape", [answers.Member, answers.Status, answers.Entry, answers.Segment, answers.LogInfo]
+    "shape",
+    [responses.Member, responses.Status, responses.Entry, responses.Segment, responses.LogInfo],
 )
 def test_the_shapes_of_answers_are_those_of_the_interface(shape: type) -> None:
     _compare(shape, interface_text(NODE))
 
 
 def test_an_item_has_the_fields_of_the_interface() -> None:
-    _compare(answers.Item, interface_text(KV))
+    _compare(responses.Item, interface_text(KV))
 
 
 def test_a_claim_has_the_fields_of_the_interface() -> None:
-    _compare(answers.Claim, interface_text(LEASES))
+    _compare(responses.Claim, interface_text(LEASES))
 
 
 def _compare(shape: type, interface: str) -> None:

@@ -17,7 +17,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster.session import fetch_status
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 _EXAMPLES = """
 raftctl leader

@@ -23,7 +23,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster.session import fetch_status
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Change
+    from raftd.ha.cluster.responses import Change
 
 F = TypeVar("F", bound=Callable[..., Any])
 

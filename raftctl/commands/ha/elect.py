@@ -12,7 +12,7 @@ from raftd.ha.agent.main import run_agent
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local import settings
-from raftd.ha.local.admission import judge, unsaved_sets
+from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import ask
 from raftd.ha.systemd.unit import elected_name, service_for
@@ -57,7 +57,7 @@ def _check_set(name: str, *, saves: bool) -> None:
     """Validate the set and its settings. Raises Failure if an agent would reject them."""
     files = Files(name)
     graph, saved = Graph(ask, files.hints()), files.other_sets()
-    verdict = judge(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)
+    verdict = validate_set(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)
     if saves and not files.is_registered():
         try:
             files.save(verdict.members, saved)

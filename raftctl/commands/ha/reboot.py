@@ -24,7 +24,7 @@ from raftd.ha.reboot.steps import Postponed, Steps
 from raftd.ha.reboot.this_host import TIMER, RebootHost
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 5.0
 _NOTES = f"""{TIMER} runs `raftctl reboot --when-needed` every ten minutes,

@@ -1,6 +1,6 @@
 """`raftctl units hold` and `raftctl units resume`: enter and leave maintenance mode.
 
-raftd/ha/agent/holds.py describes the protocol.
+raftd/ha/agent/maintenance_mode.py describes the protocol.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
-from raftd.ha.local.admission import judge, unsaved_sets
+from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import ask
 from raftd.ha.systemd.unit import check_loaded
@@ -87,7 +87,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     graph = Graph(ask, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
-    members, refusal, *_ = judge(graph, name, others, fences=fences).tolerated(files)
+    members, refusal, *_ = validate_set(graph, name, others, fences=fences).tolerated(files)
     names = [each.name for each in members]
     margins = chosen.margins_for(names)
     found: dict[str, Any] = {

@@ -21,7 +21,7 @@ from raftd.ha.reboot import turns
 from raftd.ha.systemd import services
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Finding, Status
+    from raftd.ha.cluster.responses import Finding, Status
 
 _OF_UNITS = {"service-down", "service-no-standby", "standby-broken"}
 """Findings to which this command appends journal lines, because the daemon cannot read them."""

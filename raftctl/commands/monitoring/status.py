@@ -18,7 +18,7 @@ from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot import turns
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 _EXAMPLES = """
 raftctl status
@@ -78,7 +78,7 @@ def status(session: CommandSession, checks: bool) -> int:
 
 def _check(session: CommandSession, now_ms: int) -> int:
     try:
-        state, sentence = check.judge(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
+        state, sentence = check.evaluate(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
     except Failure as failure:
         state, sentence = check.of_failure(failure)
     except (LookupError, TypeError):

@@ -18,7 +18,7 @@ from raftd.ha.base.text import cut, readable
 from raftd.ha.cluster import encoding
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item
+    from raftd.ha.cluster.responses import Item
 
 
 @click.command(

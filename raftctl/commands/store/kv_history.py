@@ -21,7 +21,7 @@ from raftd.ha.base.text import clean, columns, cut, readable
 from raftd.ha.cluster import encoding, keys
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event, Item
+    from raftd.ha.cluster.responses import Event, Item
 
 _DEFAULT_COUNT = 20
 _HEADS = (

@@ -20,7 +20,7 @@ from raftd.ha.base.text import cut, readable
 from raftd.ha.cluster import encoding
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item
+    from raftd.ha.cluster.responses import Item
 
 _NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
 format is that of io.raftd.KV.Txn, with text instead of base64:

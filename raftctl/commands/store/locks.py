@@ -21,7 +21,7 @@ from raftd.ha.cluster import encoding
 from raftd.workloads.keys import UNITS
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Claim
+    from raftd.ha.cluster.responses import Claim
 
 _HEADS = (
     Column("LOCK"),

@@ -20,7 +20,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Entry, LogInfo
+    from raftd.ha.cluster.responses import Entry, LogInfo
 
 _PAGE = 500
 _DEFAULT_COUNT = 10

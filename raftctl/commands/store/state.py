@@ -20,7 +20,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item
+    from raftd.ha.cluster.responses import Item
 
 _PAGE = 1000
 _EXAMPLES = """

@@ -17,7 +17,7 @@ from raftd.workloads.keys import SERVICES, UNITS
 from raftd.workloads.services import Candidate
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event
+    from raftd.ha.cluster.responses import Event
 
 _ALL = 1 << 62
 SEARCHED = 1000

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raftctl.diagnosis.explain import leaders
 from raftctl.diagnosis.explain.moves import history, text
 from raftctl.diagnosis.explain.records import Records
-from raftd.ha.agent.service import STEADY_S
+from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration, moment
 from raftd.ha.cluster.session import Session
@@ -25,7 +25,7 @@ from raftd.workloads.keys import AGENTS, UNITS
 from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event
+    from raftd.ha.cluster.responses import Event
 
 SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from raftd.exposition import Sample
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 
 class Unit(NamedTuple):

@@ -20,7 +20,7 @@ from raftd.ha.base.text import clean, cut
 from raftd.ha.cluster import findings
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 BLOCKS, ASCII_BLOCKS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
 _GOOD, _WARNING, _BAD = "green", "yellow", "bold red"

@@ -12,7 +12,7 @@ from raftd.node.admin.reports import ClusterStatus
 from raftd.quantities import duration
 from raftd.workloads import agents, clocks
 from raftd.workloads.agents import CLAIMING, FENCE_MISSING, UNFENCED
-from raftd.workloads.condition import Condition, Service, judge
+from raftd.workloads.condition import Condition, Service, evaluate
 from raftd.workloads.jobs import SILENCE_MS
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
@@ -33,7 +33,7 @@ def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condit
     down = {each.subject for each in status.findings if each.code == "member-down"} & set(members)
     gone = {name for name in down if (members[name].last_contact_ms or 0) >= SILENCE_MS}
     removed = {each.node for each in service.candidates} - set(members)
-    return judge(service, agreed_ms(status, own_ms), down=down | removed, gone=gone)
+    return evaluate(service, agreed_ms(status, own_ms), down=down | removed, gone=gone)
 
 
 def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:

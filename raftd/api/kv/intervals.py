@@ -14,8 +14,8 @@ import trio
 
 from raftd import errors
 from raftd.api.base.access import DAEMON, Action, Caller, check_interval
-from raftd.api.base.answer import Answer
 from raftd.api.base.limits import within
+from raftd.api.base.pending_result import PendingResult
 from raftd.api.kv.endpoints import check_member
 from raftd.api.kv.revisions import Encode, unchanged
 from raftd.api.kv.store import TIME_TO_READ, Store, decode_answer
@@ -81,7 +81,7 @@ class Intervals:
 
     def select(
         self, select: Select, *, stale: bool, caller: Caller, timeout: float
-    ) -> Answer[Found]:
+    ) -> PendingResult[Found]:
         self.check_level()
         key, read = select.key, self._store.read
         if select == Select(key, b"", select.limit) and not key.startswith(HIDDEN):
@@ -121,7 +121,7 @@ class Intervals:
 
     def get_several(
         self, keys: tuple[bytes, ...], *, caller: Caller, timeout: float
-    ) -> Answer[Rows]:
+    ) -> PendingResult[Rows]:
         """Get all keys with one linearizable read. No key may be under raftd/. Errors are always
         delivered through the answer, never raised immediately."""
         try:
@@ -129,18 +129,18 @@ class Intervals:
             read = self._store.read
             return read(Several(keys), decode_rows, stale=False, caller=caller, timeout=timeout)
         except errors.CallFailed as error:
-            return Answer(Future.failed(error), decode_rows)
+            return PendingResult(Future.failed(error), decode_rows)
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
-    ) -> Answer[Changed]:
+    ) -> PendingResult[Changed]:
         if lease < 0:
             raise errors.Refused(f"there is no lease {lease}", code=Code.NO_SUCH_LEASE)
         return self._store.change(Put(key, value, lease), caller=caller, timeout=timeout)
 
     def transact(
         self, txn: Transaction, *, stale: bool = False, caller: Caller, timeout: float
-    ) -> Answer[Transacted]:
+    ) -> PendingResult[Transacted]:
         """Run a transaction. If no branch writes, it runs as a read and may be `stale`. It also
         fails with OutcomeUnknown if keys were changed but the results cannot be read."""
         self.check_level()
@@ -154,15 +154,17 @@ class Intervals:
         if deletes_interval and self._node.feature_level >= WideTransaction.feature_level:
             txn = WideTransaction(txn.compare, txn.then, txn.otherwise)
         done = self._propose(txn, transacting.reads, caller, timeout)
-        return Answer(done, lambda result: transacting.outcome(txn, *result))
+        return PendingResult(done, lambda result: transacting.outcome(txn, *result))
 
     def compare_and_put(
         self, txn: Transaction, *, caller: Caller, timeout: float
-    ) -> Answer[Transacted]:
+    ) -> PendingResult[Transacted]:
         """Run a transaction on a faster path than `transact`. `then` must be one `Assign` without
         `previous`, and `otherwise` may only read."""
         self.check_level()
-        return Answer(self._propose(txn, _reads_if_failed, caller, timeout), partial(_put_or, txn))
+        return PendingResult(
+            self._propose(txn, _reads_if_failed, caller, timeout), partial(_put_or, txn)
+        )
 
     def _propose(
         self, txn: Transaction, reads: _Reads, caller: Caller, timeout: float

@@ -1,8 +1,8 @@
 """Reads and writes the replicated key-value store, through any node: `Store`.
 
-A call immediately returns an `Answer`. That fails with an exception from raftd.errors, which says
-whether anything may have changed. A call that is invalid or not permitted may raise the exception
-immediately. `timeout` is in seconds.
+A call immediately returns a `PendingResult`. That fails with an exception from raftd.errors, which
+says whether anything may have changed. A call that is invalid or not permitted may raise the
+exception immediately. `timeout` is in seconds.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from raftd.api.base.access import (
     Caller,
     check_query,
 )
-from raftd.api.base.answer import Answer
 from raftd.api.base.limits import within
+from raftd.api.base.pending_result import PendingResult
 from raftd.api.kv.own_writes import OwnWrites
 from raftd.api.kv.proposals import Proposals, refusal
 from raftd.node.node import Node
@@ -47,15 +47,15 @@ class Store:
 
     def put(
         self, key: bytes, value: bytes, lease: int = 0, *, caller: Caller, timeout: float
-    ) -> Answer[Changed]:
+    ) -> PendingResult[Changed]:
         """Set `key`. The log records the caller."""
         return self.change(commands.Put(key, value, lease), caller=caller, timeout=timeout)
 
-    def delete(self, key: bytes, *, caller: Caller, timeout: float) -> Answer[Changed]:
+    def delete(self, key: bytes, *, caller: Caller, timeout: float) -> PendingResult[Changed]:
         """Remove `key`. It is not an error if it does not exist."""
         return self.change(commands.Delete(key), caller=caller, timeout=timeout)
 
-    def txn(self, txn: Txn, *, caller: Caller, timeout: float) -> Answer[Outcome]:
+    def txn(self, txn: Txn, *, caller: Caller, timeout: float) -> PendingResult[Outcome]:
         """Compare, then change and read, all at one revision.
 
         A false comparison is not an error. Fails with Refused if the transaction would read or
@@ -64,7 +64,7 @@ class Store:
         done: Future[Outcome] = Future()
         deadline = trio.current_time() + timeout
         applied.when_done(partial(self._read_what_it_has_read, caller, txn, deadline, done))
-        return Answer(done, _itself)
+        return PendingResult(done, _itself)
 
     def get(
         self,
@@ -74,7 +74,7 @@ class Store:
         stale: bool = False,
         caller: Caller,
         timeout: float,
-    ) -> Answer[Item | None]:
+    ) -> PendingResult[Item | None]:
         """Get the newest value of `key`, or its value at `revision`. A `stale` read uses this
         node's applied state. Fails with Trimmed if `revision` is no longer in the history."""
         if revision is None:
@@ -93,7 +93,7 @@ class Store:
         stale: bool = False,
         caller: Caller,
         timeout: float,
-    ) -> Answer[Items]:
+    ) -> PendingResult[Items]:
         """List up to `limit` keys that start with `prefix` and follow `after`, in byte order."""
         within("limit", limit)
         query = commands.Range(prefix, min(limit, commands.MAX_RANGE), after)
@@ -113,7 +113,7 @@ class Store:
         stale: bool = False,
         caller: Caller,
         timeout: float,
-    ) -> Answer[Events]:
+    ) -> PendingResult[Events]:
         """List the changes of `key`, or of all keys that start with it, before revision `before`,
         newest first."""
         within("before", before)
@@ -121,9 +121,11 @@ class Store:
         query = queries.History(key, prefix, before, min(limit, commands.MAX_RANGE))
         return self.read(query, decode_answer, stale=stale, caller=caller, timeout=timeout)
 
-    def change(self, command: BaseCommand, *, caller: Caller, timeout: float) -> Answer[Changed]:
+    def change(
+        self, command: BaseCommand, *, caller: Caller, timeout: float
+    ) -> PendingResult[Changed]:
         """Apply `command` on all nodes. Fails with Refused if a member does not support it yet."""
-        return Answer(self.propose(command, caller=caller, timeout=timeout), self._changed)
+        return PendingResult(self.propose(command, caller=caller, timeout=timeout), self._changed)
 
     def _changed(self, applied: bytes) -> Changed:
         result = _result(applied)
@@ -169,7 +171,7 @@ class Store:
         stale: bool,
         caller: Caller,
         timeout: float,
-    ) -> Answer[T]:
+    ) -> PendingResult[T]:
         """Query the state machine. `decode` converts its encoded response into the value."""
         check_query(caller, query)
         body = commands.encode(query)
@@ -177,7 +179,7 @@ class Store:
         read = self._node.read(
             body, stale=stale, timeout=timeout, reader=caller.reader, floor=floor
         )
-        return Answer(read, decode)
+        return PendingResult(read, decode)
 
     def _past(
         self,
@@ -188,7 +190,7 @@ class Store:
         stale: bool,
         caller: Caller,
         timeout: float,
-    ) -> Answer[T]:
+    ) -> PendingResult[T]:
         """Read at a past revision. If this node has applied it, no other node is asked."""
         within("revision", revision)
         return self.read(
@@ -265,7 +267,7 @@ def _result(applied: bytes) -> Changed | Decided:
 
 
 def decode_answer(answer: bytes) -> Any:
-    """Decode a `queries.Answer`. Raises Trimmed, Refused."""
+    """Decode a `queries.PendingResult`. Raises Trimmed, Refused."""
     found = queries.decode_answer(answer)
     if isinstance(found, Trimmed):
         raise errors.Trimmed(found.first)

@@ -2,8 +2,8 @@
 
 `main` assigns the address to this host and maintains it. `name` parses the service name,
 `interface` chooses the network interface, `kernel` adds and removes addresses, `neighbours`
-announces the address to other hosts, `deadline` reads how long this host may keep it, and `keeper`
-schedules these actions.
+announces the address to other hosts, `deadline` reads how long this host may keep it, and
+`maintainer` schedules these actions.
 
 The program's startup time is part of the failover time, so it imports only a few modules of the
 standard library.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import closing
 from typing import NamedTuple
 
+from raftd.ha.address.errors import AddressError
 from raftd.ha.address.kernel import Kernel
 from raftd.ha.address.name import Address, Wanted, parse
-from raftd.ha.address.problem import CannotHave
 
 
 class Place(NamedTuple):
@@ -20,19 +20,19 @@ class Place(NamedTuple):
 
 
 def choose(wanted: Wanted, kernel: Kernel) -> Place:
-    """Return where to add the address on this host. Raises CannotHave."""
+    """Return where to add the address on this host. Raises AddressError."""
     ip = wanted.ip
     own = [each for each in kernel.addresses() if not each.is_floating]
     for each in own:
         if each.ip == ip:
-            raise CannotHave(
+            raise AddressError(
                 f"{ip} is already configured on {_name(kernel, each.interface)}: remove it from the"
                 " network configuration of this host, because it can move to another host"
             )
     matching = sorted({each.interface for each in own if ip in each.network})
     index = kernel.index(wanted.interface) if wanted.interface else None
     if wanted.interface and index is None:
-        raise CannotHave(f"this host has no interface {wanted.interface}")
+        raise AddressError(f"this host has no interface {wanted.interface}")
     if index is None:
         index = _only(matching, wanted, kernel)
     return Place(ip, index, ip.max_prefixlen if index in matching else wanted.network.prefixlen)
@@ -45,7 +45,7 @@ def problem_with(name: str) -> str:
             place = choose(parse(name), kernel)
             if (link := kernel.link(place.interface)) is None or not link.is_up:
                 return f"{_name(kernel, place.interface)} is down, and {place.ip} needs it"
-    except CannotHave as problem:
+    except AddressError as problem:
         return str(problem)
     except OSError:
         pass  # the state is unknown; starting the service will reveal any problem
@@ -58,12 +58,12 @@ def _only(matching: list[int], wanted: Wanted, kernel: Kernel) -> int:
         case [index]:
             return index
         case []:
-            raise CannotHave(
+            raise AddressError(
                 f"no interface of this host has an address in the network of {wanted.ip}. If that"
                 f" is intended, append an interface to the service name, as in {unit}-eth1"
             )
     names = sorted(_name(kernel, index) for index in matching)
-    raise CannotHave(
+    raise AddressError(
         f"{' and '.join(names)} have addresses in the network of {wanted.ip}: append one of these"
         f" interfaces to the service name, as in {unit}-{names[0]}"
     )

@@ -5,7 +5,7 @@
 
 `keep` removes the address when it exits. If it is killed, systemd runs `remove` (ExecStopPost=). If
 that also fails, the kernel removes the address (LIFETIME_S). `keep` also removes the address when
-the lease of its agent is about to expire, but keeps running: see keeper.py.
+the lease of its agent is about to expire, but keeps running: see maintainer.py.
 
 /run/raftd-address/IP tells the agent the MAC address of each other device that uses the address.
 """
@@ -20,12 +20,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from raftd.ha.address.deadline import deadline
+from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import choose
-from raftd.ha.address.keeper import AddressMaintainer
 from raftd.ha.address.kernel import Kernel
+from raftd.ha.address.maintainer import AddressMaintainer
 from raftd.ha.address.name import parse
 from raftd.ha.address.neighbours import Neighbours
-from raftd.ha.address.problem import CannotHave
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.notify import notify
 
@@ -48,49 +48,49 @@ def main(argv: Sequence[str]) -> int:
             return ExitCode.USAGE
     try:
         action(name)
-    except CannotHave as problem:
-        _say(_ERROR, str(problem))
+    except AddressError as problem:
+        _log(_ERROR, str(problem))
         return problem.code
     except OSError as error:
-        _say(_ERROR, f"cannot {argv[0]} the address: {error.strerror}")
+        _log(_ERROR, f"cannot {argv[0]} the address: {error.strerror}")
         return ExitCode.FAILED
     return ExitCode.OK
 
 
 def _keep(name: str) -> None:
-    """Maintain the address until the process is stopped. Raises CannotHave."""
+    """Maintain the address until the process is stopped. Raises AddressError."""
     wanted = parse(name)
     kernel = Kernel()
     place = choose(wanted, kernel)
     link = kernel.link(place.interface)
     if link is None:
-        raise CannotHave("the interface no longer exists")
+        raise AddressError("the interface no longer exists")
     neighbours = Neighbours(wanted.ip, link)
-    keeper = AddressMaintainer(
+    maintainer = AddressMaintainer(
         place,
         kernel,
         neighbours,
-        warn=lambda text: _say(_WARNING, text),
+        warn=lambda text: _log(_WARNING, text),
         time_left=lambda: deadline(name) - _now(),
     )
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
-        due = keeper.turn(_now())
+        due = maintainer.turn(_now())
         told = notified = None
         while True:
-            if (state := (keeper.is_added, _now() // (_WATCHDOG_S / 3))) != notified:
-                status = f"is on {link.name}\nREADY=1" if keeper.is_added else "is withdrawn"
+            if (state := (maintainer.is_added, _now() // (_WATCHDOG_S / 3))) != notified:
+                status = f"is on {link.name}\nREADY=1" if maintainer.is_added else "is withdrawn"
                 watchdog = f"WATCHDOG_USEC={_WATCHDOG_S * 10**6}\nWATCHDOG=1"
                 with suppress(TimeoutError):  # a hung systemd must not delay the removal
                     notify(f"STATUS={wanted.ip} {status}\n{watchdog}", _NOTIFY_S)
                     notified = state
-            if (rivals := sorted(keeper.rivals)) != told:
-                _tell_agent(str(wanted.ip), told := rivals)
+            if (rivals := sorted(maintainer.rivals)) != told:
+                _report_rivals(str(wanted.ip), told := rivals)
             patience = max(0, due - _now())
             news, _, _ = select.select([kernel.fileno(), neighbours.fileno()], [], [], patience)
             if news:
                 kernel.forget_changes()
-            due = keeper.turn(_now(), has_news=bool(news))
+            due = maintainer.turn(_now(), has_news=bool(news))
     finally:
         _remove(name)
 
@@ -99,7 +99,7 @@ def _now() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def _tell_agent(ip: str, rivals: Sequence[bytes]) -> None:
+def _report_rivals(ip: str, rivals: Sequence[bytes]) -> None:
     with suppress(OSError), open(f"/run/raftd-address/{ip}", "w") as file:  # noqa: PTH123
         file.writelines(f"{mac.hex(':')}\n" for mac in rivals)
 
@@ -107,11 +107,11 @@ def _tell_agent(ip: str, rivals: Sequence[bytes]) -> None:
 def _remove(name: str) -> None:
     try:
         ip = parse(name).ip
-    except CannotHave:
+    except AddressError:
         return  # `keep` has already reported the invalid name
     Kernel().withdraw(ip)  # a new socket, because a signal can interrupt a request
 
 
-def _say(priority: int, text: str) -> None:
+def _log(priority: int, text: str) -> None:
     """Log a message. journald reads the priority from the prefix (sd-daemon(3))."""
     print(f"<{priority}>{text}", file=sys.stderr, flush=True)

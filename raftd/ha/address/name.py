@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 from typing import NamedTuple
 
-from raftd.ha.address.problem import CannotHave
+from raftd.ha.address.errors import AddressError
 from raftd.ha.base.exit_codes import ExitCode
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -24,7 +24,7 @@ class Wanted(NamedTuple):
 
 
 def parse(text: str) -> Wanted:
-    """Parse ADDRESS/LENGTH[/INTERFACE]. Raises CannotHave if it is invalid."""
+    """Parse ADDRESS/LENGTH[/INTERFACE]. Raises AddressError if it is invalid."""
     address, _, rest = text.partition("/")
     length, _, interface = rest.partition("/")
     try:
@@ -61,5 +61,5 @@ def _unit(name: str) -> str:
     return f"raftd-address@{name}"
 
 
-def _wrong(sentence: str) -> CannotHave:
-    return CannotHave(sentence, ExitCode.USAGE)
+def _wrong(sentence: str) -> AddressError:
+    return AddressError(sentence, ExitCode.USAGE)

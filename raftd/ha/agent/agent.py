@@ -6,12 +6,12 @@ import math
 from contextlib import suppress
 
 from raftd.errors import CallFailed
-from raftd.ha.agent.fitness import Fitness
-from raftd.ha.agent.holds import Holding
-from raftd.ha.agent.news import News
-from raftd.ha.agent.obstacles import Obstacles
+from raftd.ha.agent.eligibility import Eligibility
+from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.ha.agent.queue import Queue, QueuePlace
 from raftd.ha.agent.reporting import Reporting
+from raftd.ha.agent.shared_queries import SharedQueries
+from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State
 from raftd.ha.agent.tenure import STEP_S, Tenure
 from raftd.ha.base.failure import Failure
@@ -28,7 +28,7 @@ from raftd.ha.local.turns import RELOAD
 from raftd.ha.systemd.unit import unescaped
 from raftd.workloads.status import Status
 
-LOOK_S = 1.0
+POLL_S = 1.0
 """How often the agent polls for changes that administrators have made."""
 STUCK_S = 5.0
 """The other hosts are told about a unit that still runs this long after an attempt to stop it."""
@@ -45,11 +45,11 @@ class Agent:
         self.tenure = Tenure(settings, queue, host, files)
         self.runner = Runner(self.name, host, files, fences=settings.margins.fences)
         self._stopper = Stopper(self.runner, host)
-        self.news = News(queue, host, files)
-        self.holding = Holding(queue, self.tenure)
-        self.fitness = Fitness()
+        self.queries = SharedQueries(queue, host, files)
+        self.maintenance_mode = MaintenanceMode(queue, self.tenure)
+        self.eligibility = Eligibility()
         self.crash_limit = settings.crashes
-        self.obstacles = Obstacles(self.runner, queue, host, files)
+        self.blockers = StartBlockers(self.runner, queue, host, files)
         self.state = State.NEW
         """The current state. Only `Election` changes it."""
         self.fences = settings.margins.fences
@@ -70,7 +70,7 @@ class Agent:
         self._refresh_at = self._list_at = 0.0
         """When the unit files and systemd's list of units are next examined."""
         if self.fences or self.tenure.is_fenced:
-            host.hurry()
+            host.raise_priority()
 
     @property
     def is_running(self) -> bool:
@@ -85,36 +85,36 @@ class Agent:
         check = self.standby_check
         if check is not None and (check.failure or not check.has_passed):
             return Status.UNFIT
-        is_resting = self.host.now() < self.fitness.rests_until
-        if self.obstacles.found and not is_resting:
-            return f"{Status.CANNOT_START}{self.obstacles.found[0]}"
-        return self.fitness.state(self.host.now())
+        is_resting = self.host.now() < self.eligibility.rests_until
+        if self.blockers.found and not is_resting:
+            return f"{Status.CANNOT_START}{self.blockers.found[0]}"
+        return self.eligibility.state(self.host.now())
 
-    def say(self, standing: str) -> None:
+    def publish_status(self, standing: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
         if (place := self.tenure.place) is not None and place.state != standing:
             with suppress(CallFailed):
-                self.queue.say(place, standing)
+                self.queue.publish_status(place, standing)
 
     def report(self, failure: str = "") -> None:
-        self._reporting.publish(self.state, self.runner, self.obstacles, failure, self._about_set)
+        self._reporting.publish(self.state, self.runner, self.blockers, failure, self._about_set)
 
-    def look_for_obstacles(self, wait: Wait, *, hurries: bool = False) -> None:
-        """Update the obstacles and log new ones. Forget the failures that a repair explains."""
-        obstacles = self.obstacles
-        before, links = obstacles.found, obstacles.links
+    def update_blockers(self, wait: Wait, *, hurries: bool = False) -> None:
+        """Update the blockers and log new ones. Forget the failures that a repair explains."""
+        blockers = self.blockers
+        before, links = blockers.found, blockers.links
         if self.is_running:
-            self.obstacles.forget()
+            self.blockers.forget()
             return
-        self.obstacles.look(wait, fences=self.fences, hurries=hurries)
-        for each in self.obstacles.found:
+        self.blockers.poll(wait, fences=self.fences, hurries=hurries)
+        for each in self.blockers.found:
             if each not in before:
                 self.host.log(f"<4>cannot start {self.name}: {each}")
-        if links and not obstacles.links:
-            self.fitness.rest_s = self.fitness.rests_until = 0.0
+        if links and not blockers.links:
+            self.eligibility.rest_s = self.eligibility.rests_until = 0.0
         # A missing unit or program explains earlier failures. A link is lost for other reasons.
-        if set(before) - set(links) and not set(obstacles.found) - set(obstacles.links):
-            self.fitness = Fitness()
+        if set(before) - set(links) and not set(blockers.found) - set(blockers.links):
+            self.eligibility = Eligibility()
 
     def check_standby(self) -> None:
         if self.standby_check is not None:
@@ -122,24 +122,24 @@ class Agent:
 
     def follow_hold(self, place: QueuePlace) -> None:
         try:
-            self.holding.follow(place, self.runner.further_locks)
+            self.maintenance_mode.follow(place, self.runner.further_locks)
         except CallFailed:
             pass  # the next call retries
         except OSError as error:
-            self.host.tell(f"cannot save the state of maintenance mode: {error}")
+            self.host.report_status(f"cannot save the state of maintenance mode: {error}")
 
     def watch(self, wait: Wait, *, asks: bool = False) -> bool:
         """Call `Runner.watch`. No file shows a stop that hangs or the end of a target, so a running
         set is also compared with systemd's list of units."""
         if self.state is not State.STARTING and self.host.now() >= self._list_at:
-            self._list_at = self.host.now() + LOOK_S / 2
-            asks |= self.news.have_changed([each.name for each in self.runner.members], wait)
+            self._list_at = self.host.now() + POLL_S / 2
+            asks |= self.queries.have_changed([each.name for each in self.runner.members], wait)
         return self.runner.watch(wait, asks=asks)
 
-    def doze(self, until: float) -> None:
+    def sleep_until(self, until: float) -> None:
         """Sleep until `until`, or until something happens. Poll only what can cause a failover."""
         host, tenure = self.host, self.tenure
-        until = min(until, host.now() + tenure.within(LOOK_S))
+        until = min(until, host.now() + tenure.within(POLL_S))
         if self._check is not None:
             until = min(until, self._check.due)
         while (left_s := until - host.now()) > 0 and self.runner.is_unchanged:
@@ -154,11 +154,11 @@ class Agent:
         host = self.host
         if host.must_reload and self.tenure.is_fresh and host.turns.take(RELOAD):
             if not self.tenure.prepare_successor():
-                host.turns.give_back(RELOAD)
+                host.turns.release(RELOAD)
                 return
             if self._check is not None:
                 self._check.reset()  # this ends its probe
-            self.runner.foreign.look("")  # this ends its inspection
+            self.runner.external.poll("")  # this ends its inspection
             host.log("reloading: re-executing the agent without interrupting the service")
             raise Interrupt(Event.RELOADED)
 
@@ -180,7 +180,7 @@ class Agent:
     def refresh(self, wait: Wait) -> None:
         """Rediscover the set if its unit files have changed."""
         if self.host.now() >= self._refresh_at:
-            self._refresh_at = self.host.now() + LOOK_S / 2
+            self._refresh_at = self.host.now() + POLL_S / 2
             self._locks.update(self.runner.further_locks)
             if self.runner.is_outdated():
                 self.warn(self.find_set(wait).refusal)
@@ -234,11 +234,11 @@ class Agent:
             again = self.host.now()
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
-                self.host.tell(
+                self.host.report_status(
                     standing := f"{Status.STUCK}{' and '.join(map(self._with_users, left))}"
                 )
                 if not self.tenure.must_stop:
-                    self.say(standing)
+                    self.publish_status(standing)
                 again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
             while self.host.now() <= again:
                 wait()

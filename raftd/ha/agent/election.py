@@ -10,11 +10,11 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.errors import CallFailed, Invalid, LeaseLost
-from raftd.ha.agent.agent import LOOK_S, Agent
+from raftd.ha.agent.agent import POLL_S, Agent
+from raftd.ha.agent.failback import Failback
+from raftd.ha.agent.holder import HolderStates
 from raftd.ha.agent.queue import QueuePlace
-from raftd.ha.agent.recovering import Recovering
-from raftd.ha.agent.returning import Returning
-from raftd.ha.agent.service import HolderStates
+from raftd.ha.agent.standby_recovery import StandbyRecovery
 from raftd.ha.agent.states import URGENT, Event, Interrupt, State, after
 from raftd.ha.agent.tenure import STEP_S
 from raftd.ha.agent.tenure_states import Claim
@@ -114,8 +114,8 @@ class Election:
         was_holder = tenure.position.is_guard_open
         refusal = verdict.refusal or problem
         if refusal is None and not is_running:
-            agent.look_for_obstacles(agent.wait)
-            refusal = agent.obstacles.refusal
+            agent.update_blockers(agent.wait)
+            refusal = agent.blockers.refusal
         if is_running and not was_holder:
             tenure.doubt(PATIENCE_S if refusal is None else REFUSED_S)
         is_guarded = verdict.can_continue or verdict.refusal is None
@@ -123,11 +123,11 @@ class Election:
         if refusal is not None and not is_spared:
             raise refusal
         agent.warn(refusal)
-        self._host.turns.give_back(RELOAD)
+        self._host.turns.release(RELOAD)
         return Event.ADMITTED
 
     def _pick_up(self) -> Event:
-        self._host.must_end = True  # the previous process received the signal
+        self._host.must_exit = True  # the previous process received the signal
         if self._tenure.may_be_running:
             self._resume()
             self._agent.find_set(self._agent.wait)
@@ -151,10 +151,10 @@ class Election:
     def _join(self) -> Event:
         """Join the queue, retrying until that succeeds. Raises Failure for invalid settings."""
         agent, tenure = self._agent, self._tenure
-        while not self._host.must_end:
+        while not self._host.must_exit:
             tenure.renew()
             if tenure.must_stop:
-                self._host.tell(f"stopping {self._name}: cannot confirm the lock")
+                self._host.report_status(f"stopping {self._name}: cannot confirm the lock")
                 return Event.INTRUDED
             if self._ask_for_place():
                 self._service = HolderStates(agent)
@@ -170,7 +170,7 @@ class Election:
         except Invalid as error:
             raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
-            self._host.tell(f"cannot request the lock: {error}")
+            self._host.report_status(f"cannot request the lock: {error}")
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None
 
@@ -187,14 +187,18 @@ class Election:
 
     def _wait(self) -> Event:
         agent, tenure, place = self._agent, self._tenure, self._place
-        returning, recovering = Returning(agent.queue, self._host), Recovering(agent)
+        failback, recovery = Failback(agent.queue, self._host), StandbyRecovery(agent)
         before = None
         while True:
             if (lost := tenure.renew()) is not None:
                 raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
-            if self._host.must_end:
+            if self._host.must_exit:
                 raise Interrupt(Event.TERMINATED, "leaving the queue: the agent is stopping")
-            if not tenure.has_lock and place.waiting is not None and agent.news.has_requests(place):
+            if (
+                not tenure.has_lock
+                and place.waiting is not None
+                and agent.queries.has_requests(place)
+            ):
                 agent.follow_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
@@ -202,7 +206,7 @@ class Election:
                 return Event.GRANTED
             self._look_around()
             if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
-                self._host.tell(f"stopping {self._name}: {self._who_runs()}")
+                self._host.report_status(f"stopping {self._name}: {self._who_runs()}")
                 tenure.doubt()
                 return Event.INTRUDED
             if not tenure.may_be_running and tenure.choice.can_improve(tenure.margins):
@@ -210,25 +214,25 @@ class Election:
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
             if place.waiting != before:
                 before = place.waiting
-                self._host.tell(self._who_runs())
+                self._host.report_status(self._who_runs())
             agent.follow_reload()
-            recovering.look(place)
-            self._stand_by(returning)
+            recovery.poll(place)
+            self._stand_by(failback)
 
-    def _stand_by(self, returning: Returning) -> None:
+    def _stand_by(self, failback: Failback) -> None:
         """Publish this host's status and report, and wait briefly for the lock."""
         agent, place = self._agent, self._place
         is_behind = place.waiting is not None
         if is_behind:
-            agent.look_for_obstacles(agent.wait)
+            agent.update_blockers(agent.wait)
         agent.check_standby()
-        agent.say(agent.standing)
+        agent.publish_status(agent.standing)
         if is_behind:
             agent.report()
-            returning.look(place, is_broken=agent.fitness.is_broken)
+            failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()
         is_urgent = agent.standby_check is not None or not is_behind
-        seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else LOOK_S
+        seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else POLL_S
         with suppress(LeaseLost):  # `renew` reports it
             place.acquire(self._tenure.within(seconds))
         self._host.pause(0)
@@ -240,7 +244,7 @@ class Election:
         if turns.has(MOVE):
             with suppress(CallFailed, IndexError):
                 if self._agent.queue.candidates()[0].status is not Status.WAITS:
-                    turns.give_back(MOVE)
+                    turns.release(MOVE)
         return turns.has(MOVE)
 
     def _who_runs(self) -> str:
@@ -256,10 +260,10 @@ class Election:
 
     def _stay(self) -> Event:
         agent, tenure, place = self._agent, self._tenure, self._place
-        self._host.tell(
+        self._host.report_status(
             f"{self._name} is in maintenance mode until you run `raftctl units resume {self._name}`"
         )
-        while not self._host.must_end:
+        while not self._host.must_exit:
             if not tenure.hold:
                 return Event.HOLD_ENDED
             if tenure.renew() is not None:
@@ -268,7 +272,7 @@ class Election:
             agent.refresh(agent.wait)
             agent.watch(agent.wait)
             agent.check_standby()
-            agent.say(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
+            agent.publish_status(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
             agent.report()
             agent.follow_hold(place)
             agent.follow_reload()
@@ -279,7 +283,7 @@ class Election:
 
     def _stop(self) -> Event:
         why = self._interrupt
-        self._host.tell(str(why))
+        self._host.report_status(str(why))
         self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
         self._service.record(why)
         self._tenure.release()

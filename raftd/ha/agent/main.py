@@ -7,7 +7,7 @@ import os
 import sys
 from contextlib import suppress
 
-from raftd.ha.agent import fitness
+from raftd.ha.agent import eligibility
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
 from raftd.ha.agent.lock import SignallingNetwork
@@ -22,7 +22,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import elected_name
 
-_FITNESS = "RAFTD_ELECT_FITNESS"
+_ELIGIBILITY = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
 _TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
 """This variable passes `Tenure.token` to the successor in a reload."""
@@ -43,10 +43,10 @@ def main(unit: str) -> int:
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
     """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
     # If the file is invalid, a holder continues with the times and the fence of its lease.
-    memory, problem = Files(name).recall(), None
+    saved_lease, problem = Files(name).load_lease(), None
     chosen = settings.Settings()
-    if memory is not None:
-        chosen = settings.Settings(memory.margins, pins_ttl=True)
+    if saved_lease is not None:
+        chosen = settings.Settings(saved_lease.margins, pins_ttl=True)
     try:
         chosen = settings.load(name)
         _check_nodes(node, socket)
@@ -54,14 +54,14 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
         problem = failure
     queue = Queue(name, node, socket, SignallingNetwork())
     agent = Agent(chosen, queue, Host(), Files(name))
-    agent.fitness = fitness.decode(os.environ.pop(_FITNESS, ""))
+    agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
     agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
     if only_stops:
         Election(agent).finish()
     else:
         Election(agent).run(problem)
     if agent.state is State.REPLACED:
-        os.environ[_FITNESS] = fitness.encode(agent.fitness)
+        os.environ[_ELIGIBILITY] = eligibility.encode(agent.eligibility)
         os.environ[_TOKEN] = str(agent.tenure.token)
         _execute_again(agent.host)
     queue.close()
@@ -70,7 +70,7 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
 def _execute_again(host: Host) -> None:
     """Replace this process. If that fails, the process exits, and systemd starts a new agent."""
     words = sys.orig_argv if sys.argv[0].endswith(".py") else sys.argv
-    host.turns.bequeath()
+    host.turns.keep_across_exec()
     try:
         os.execvp(words[0], words)  # noqa: S606
     except OSError as error:

@@ -99,7 +99,7 @@ class QueuePlace:
         """Count the lease as lost this long before `until`."""
         self._lock.set_reserve(seconds)
 
-    def give_back(self) -> None:
+    def release(self) -> None:
         run(self._lock.aclose())
 
 
@@ -147,8 +147,8 @@ class Queue:
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
-        wish = Wish(f"{UNITS}{self.unit}", state, keep=True)
-        lock = run(Lock.open(self._pool, reserve_s, self.patience(), wish, lease, ttl_s))
+        move_request = Wish(f"{UNITS}{self.unit}", state, keep=True)
+        lock = run(Lock.open(self._pool, reserve_s, self.patience(), move_request, lease, ttl_s))
         return QueuePlace(lock, state if lease is None else "")
 
     def extend(self, place: QueuePlace) -> None:
@@ -201,20 +201,23 @@ class Queue:
                 return each
         raise NoQuorum("this host is not in the queue yet")
 
-    def say(self, place: QueuePlace, state: str) -> None:
+    def publish_status(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
         if self.own(place).state != state:
             key = place_of(self.unit, place.lease)
             self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
         place.state = state
 
-    def wish(self) -> Item | None:
+    def move_request(self) -> Item | None:
         """Return the pending move request, whose value is the node that should run the unit."""
         return self.get(f"{MOVES}{self.unit}")
 
-    def forget(self, wish: Item) -> None:
+    def forget(self, move_request: Item) -> None:
         """Delete a move request, unless a newer one has replaced it."""
-        self.write(Delete(wish.key), only_if=[Compare(wish.key, modified=wish.modified)])
+        self.write(
+            Delete(move_request.key),
+            only_if=[Compare(move_request.key, modified=move_request.modified)],
+        )
 
     def preference(self) -> Preference:
         item = self.get(f"{PREFERENCES}{self.unit}")
@@ -226,25 +229,25 @@ class Queue:
         return preferences.order(self.preference(), preferences.last_holder(holder, service))
 
     def better(
-        self, place: QueuePlace, wish: Item | None, order: Sequence[str] = ()
+        self, place: QueuePlace, move_request: Item | None, order: Sequence[str] = ()
     ) -> tuple[str, str] | None:
         """Return the node that should take the unit over from this holder, and the reason.
         Return None if the unit should stay here."""
         drained = self.drained()
         if (
-            wish is None
+            move_request is None
             and not drained
             and not order
             and place.status in {Status.WAITS, Status.RUNS}
         ):
             return None
-        wanted = None if wish is None else wish.value.decode(errors="replace")
+        wanted = None if move_request is None else move_request.value.decode(errors="replace")
         found = self.candidates()
         chosen = services.better(found, wanted, drained, order)
         if chosen is None or chosen.lease == place.lease:
             return None
-        if wish is not None and chosen.node == wanted:
-            return chosen.node, services.RETURNED if wish.lease else services.WAS_MOVED
+        if move_request is not None and chosen.node == wanted:
+            return chosen.node, services.RETURNED if move_request.lease else services.WAS_MOVED
         has_failed = any(each.lease == place.lease and each.has_failed for each in found)
         return chosen.node, place.state if has_failed else services.WAS_DRAINED
 

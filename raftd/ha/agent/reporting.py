@@ -6,8 +6,8 @@ from shlex import join, quote
 
 from raftd.client.values import Put
 from raftd.errors import CallFailed
-from raftd.ha.agent.obstacles import NO_WATCHDOG_DAEMON, Obstacles
 from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
 from raftd.ha.agent.tenure import Tenure
 from raftd.ha.base.failure import Failure
@@ -22,7 +22,7 @@ from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
 
-LOOK_S = 2.0
+POLL_S = 2.0
 """How often the settings file is read, and a failed write is retried."""
 _PHASES = {
     State.WAITING: agents.WAITING,
@@ -56,30 +56,30 @@ class Reporting:
         self._read_at = self._retry_at = 0.0
 
     def publish(
-        self, state: State, runner: Runner, obstacles: Obstacles, failure: str, warning: str
+        self, state: State, runner: Runner, blockers: StartBlockers, failure: str, warning: str
     ) -> None:
         place, now = self._tenure.place, self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
         if now >= self._read_at:
-            self._read_at, self._about_file = now + LOOK_S, self._compare_file()
+            self._read_at, self._about_file = now + POLL_S, self._compare_file()
         ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
         is_running = state is State.RUNNING
-        runner.foreign.look(runner.root.since if is_running else "")
+        runner.external.poll(runner.root.since if is_running else "")
         report = Report(
             phase=_PHASES[state],
             units=tuple(runner.comparable),
-            obstacles=obstacles.in_files if is_running else obstacles.found,
+            obstacles=blockers.in_files if is_running else blockers.found,
             settings=self._about_file or warning or (self._about_set(runner) if is_running else ""),
             conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
-            fence=self._fence(state, obstacles),
+            fence=self._fence(state, blockers),
             reset_ms=self._reset_ms,
             exclusive=bool(self._settings.check and self._settings.check.exclusive),
             boot=self._boot,
             failure=failure,
-            unprotected=runner.foreign.problems,
+            unprotected=runner.external.problems,
             kills_slices=True,
-            foreign_disks=tuple(sorted(obstacles.foreign_disks)),
+            foreign_disks=tuple(sorted(blockers.foreign_disks)),
         )
         if (place.lease, report) == self._published:
             return
@@ -87,7 +87,7 @@ class Reporting:
         try:
             self._queue.write(Put(key, agents.encode(report), lease=place.lease))
         except CallFailed:
-            self._published, self._retry_at = None, self._host.now() + LOOK_S
+            self._published, self._retry_at = None, self._host.now() + POLL_S
         else:
             self._published = (place.lease, report)
             if self._reset_ms:
@@ -103,12 +103,12 @@ class Reporting:
         remedy = f"systemctl reload {quote(agent_of(name))}"
         return f"{path_of(name)} has changed, and is not in use until `{remedy}`"
 
-    def _fence(self, state: State, obstacles: Obstacles) -> str:
+    def _fence(self, state: State, blockers: StartBlockers) -> str:
         if self._tenure.is_fenced:
             return agents.FENCE_ON
         if not self._settings.margins.fences:
             return ""
-        if NO_WATCHDOG_DAEMON in obstacles.found:
+        if NO_WATCHDOG_DAEMON in blockers.found:
             return agents.FENCE_MISSING
         is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
         return agents.UNFENCED if is_serving else agents.FENCE_ON

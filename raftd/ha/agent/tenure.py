@@ -18,7 +18,7 @@ from raftd.errors import EXPIRED, CallFailed, LeaseLost
 from raftd.ha.agent.lease_choice import LeaseChoice
 from raftd.ha.agent.queue import TIMEOUT_S, Queue, QueuePlace
 from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
-from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.host import WATCHDOG_S, Host
 from raftd.ha.local.settings import Settings
 
@@ -44,15 +44,15 @@ class Tenure:
         self._queue = queue
         self._host = host
         self._files = files
-        self._saved = memory = files.recall() or Memory(0, None, settings.margins)
+        self._saved = saved_lease = files.load_lease() or SavedLease(0, None, settings.margins)
         """What was last saved in /run, so that an unchanged deadline is not written again."""
-        self.position = _recovered(memory, files)
-        self.lease, self.margins = memory.lease, memory.margins
+        self.position = _recovered(saved_lease, files)
+        self.lease, self.margins = saved_lease.lease, saved_lease.margins
         """The lease is 0 in NO_LEASE. A resumed lease keeps its margins, even if the settings have
         changed."""
         self.place: QueuePlace | None = None
         """The place in the queue. It is set exactly in QUEUED and LOCKED."""
-        self.until = math.inf if memory.until is None else memory.until
+        self.until = math.inf if saved_lease.until is None else saved_lease.until
         """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
         self.hold = files.hold()
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
@@ -183,7 +183,7 @@ class Tenure:
         quorum, the next `join` revokes the lease."""
         self.feed()
         if self.place is not None:
-            self.place.give_back()
+            self.place.release()
         elif self.lease:
             with suppress(CallFailed):
                 self._queue.revoke(self.lease)
@@ -239,8 +239,8 @@ class Tenure:
         self._save()
 
     @property
-    def _memory(self) -> Memory:
-        return Memory(self.lease, self.until if self.may_be_running else None, self.margins)
+    def _memory(self) -> SavedLease:
+        return SavedLease(self.lease, self.until if self.may_be_running else None, self.margins)
 
     def _save(self) -> None:
         """Write the state for the watchdog daemon, the start guard and the next process."""
@@ -248,15 +248,15 @@ class Tenure:
         if self.is_fenced and self.may_be_running:
             self._save_fence(self.until)
         try:
-            self._files.remember(self._saved, permits=self.position.is_guard_open)
+            self._files.save_lease(self._saved, permits=self.position.is_guard_open)
         except OSError as error:
-            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
+            self._host.report_status(f"cannot write to /run/raftd-elect: {error.strerror}")
 
     def _save_fence(self, until: float | None) -> bool:
         try:
             self._files.save_fence(until)
         except OSError as error:
-            self._host.tell(f"cannot write to /run/raftd-elect: {error.strerror}")
+            self._host.report_status(f"cannot write to /run/raftd-elect: {error.strerror}")
             return False
         return True
 
@@ -340,7 +340,7 @@ class Tenure:
         margins, place = self.margins, self.place
         if self._left(margins.ttl_s / 2) > WATCHDOG_S:
             return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
-        if margins.stops_at_once and place is not None and place.is_direct:
+        if margins.stops_immediately and place is not None and place.is_direct:
             return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
         return WATCHDOG_S * margins.tick_s
 
@@ -356,10 +356,10 @@ class Tenure:
         return least if self.must_kill else max(least, limit(TIMEOUT_S))
 
 
-def _recovered(memory: Memory, files: Files) -> Position:
+def _recovered(saved_lease: SavedLease, files: Files) -> Position:
     """Return the position in which the previous process has left this host."""
     run = Run.STOPPED
-    if memory.until is not None:
+    if saved_lease.until is not None:
         run = Run.PERMITTED if files.permits() else Run.FORBIDDEN
-    claim = Claim.INHERITED if memory.lease else Claim.NO_LEASE
+    claim = Claim.INHERITED if saved_lease.lease else Claim.NO_LEASE
     return Position(claim, run, Enforcer.WATCHDOG if files.is_fenced() else Enforcer.AGENT)

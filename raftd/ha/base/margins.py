@@ -18,7 +18,7 @@ ADDRESS_TTL_S = 2.4
 """The default TTL for a set of only addresses. It must outlast TCP's retransmission delays after a
 short network outage."""
 FENCE_S = 10.0
-"""The watchdog resets the host in the second half of this time: see raftd.ha.fence.keeper."""
+"""The watchdog resets the host in the second half of this time: see raftd.ha.fence.feeder."""
 
 
 class Margins(NamedTuple):
@@ -33,7 +33,7 @@ class Margins(NamedTuple):
     during a lease, because it depends on the current set."""
 
     @property
-    def stops_at_once(self) -> bool:
+    def stops_immediately(self) -> bool:
         """Whether the set is removed at `kill_s`, without an earlier request to stop."""
         return self.only_addresses and self.stop_s is None and not self.fences
 
@@ -53,7 +53,7 @@ class Margins(NamedTuple):
 
         This is the session's `reserve`. Even a program that stops immediately gets two ticks,
         because the request itself takes time."""
-        if self.stops_at_once:
+        if self.stops_immediately:
             return self.kill_s
         stop_s = 4 * self.tick_s if self.stop_s is None else self.stop_s
         return max(stop_s, 2 * self.tick_s) + self.kill_s

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Finding, Status
+    from raftd.ha.cluster.responses import Finding, Status
 
 WARNING, CRITICAL = "warning", "critical"
 

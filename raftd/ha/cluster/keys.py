@@ -12,7 +12,7 @@ from raftd.ha.cluster.call_errors import checked_reply
 from raftd.ha.cluster.session import Session
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event, Item
+    from raftd.ha.cluster.responses import Event, Item
 
 _NO_OPTIONS: Mapping[str, Any] = MappingProxyType({})
 

@@ -189,7 +189,7 @@ def _check_directory(copy: Copy, others: Mapping[str, Disk]) -> None:
 
 
 def _check_new_peer(copy: Copy, disk: Disk) -> None:
-    former, view = disk.record.peer_of(copy.node), copy.look()
+    former, view = disk.record.peer_of(copy.node), copy.read_view()
     if view.is_connected or former in disk.reports:
         refuse(f"{former} still has a copy: run `raftctl disks remove {copy.name}` there first")
     if disk.record.since_ms and not rules.is_current(disk.listing(copy.node), view):
@@ -200,7 +200,7 @@ def _check_new_peer(copy: Copy, disk: Disk) -> None:
 
 
 def _install(copy: Copy, before: Copy | None, *, is_blank: bool) -> None:
-    resource, view = Drbd(copy), copy.look()
+    resource, view = Drbd(copy), copy.read_view()
     if is_blank:
         resource.down()
         copy.unmark("abandoned", "diverged")

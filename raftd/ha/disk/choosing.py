@@ -37,15 +37,15 @@ def create(store: Store, copy: Copy, lock: int) -> str:
     interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
     name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
     not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
-    if copy.look().link == rules.DOWN:
+    if copy.read_view().link == rules.DOWN:
         drbd.up()
-    if not copy.look().has_data and not _connects(copy):
+    if not copy.read_view().has_data and not _connects(copy):
         refuse(
             f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
             f" and allow TCP port {copy.record.port} between the hosts"
         )
     record = store.read_for(copy)
-    if not (view := copy.look()).disk == view.peer_disk == rules.INCONSISTENT:
+    if not (view := copy.read_view()).disk == view.peer_disk == rules.INCONSISTENT:
         refuse(not_blank)
     directory.check_unused(path)
     size_bytes = copy.size_bytes()
@@ -68,7 +68,7 @@ def use(store: Store, copy: Copy, confirm: Confirm) -> str:
     name, peer = copy.name, copy.peer
     record = store.read_for(copy)
     listing = record.listing(copy.node, store.cluster)
-    if rules.is_current(listing, copy.look()):
+    if rules.is_current(listing, copy.read_view()):
         return f"the copy of {name} on {copy.node} is already current"
     _check_usable(store, copy, record)
     loss = f"It is unknown whether {peer} has newer data. Any writes that only {peer} has"
@@ -85,7 +85,7 @@ def use(store: Store, copy: Copy, confirm: Confirm) -> str:
 def _check_usable(store: Store, copy: Copy, record: Record) -> None:
     name, peer = copy.name, copy.peer
     disk, _, members = _survey(store, record)
-    view, listing, theirs = copy.look(), disk.listing(copy.node), disk.reports.get(peer)
+    view, listing, theirs = copy.read_view(), disk.listing(copy.node), disk.reports.get(peer)
     if not view.has_data:
         refuse(
             f"this copy of {name} has no usable data (DRBD reports {view.disk}): use the copy on"
@@ -103,7 +103,7 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
 
 
 def _force(copy: Copy) -> None:
-    if not copy.look().primary:
+    if not copy.read_view().primary:
         Drbd(copy).setup("primary", "--force")
         release.demote(copy)
 
@@ -112,11 +112,11 @@ def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
     """Resolve a split-brain by overwriting this copy with the peer's."""
     name, peer, drbd = copy.name, copy.peer, Drbd(copy)
     _check_discardable(store, copy)
-    if copy.look().is_connected:
+    if copy.read_view().is_connected:
         return f"the copy of {name} on {copy.node} has not diverged, so nothing was discarded"
     confirm(f"All writes to {name} that {copy.node} has and {peer} lacks will be lost.")
     _check_discardable(store, copy)
-    if copy.look().link != rules.STANDALONE:
+    if copy.read_view().link != rules.STANDALONE:
         drbd.disconnect()
     try:
         # DRBD forgets this flag after one connection, and when this host becomes primary.
@@ -124,13 +124,13 @@ def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
         if not _connects(copy):
             refuse(f"cannot connect to {peer}: check the replication link, and `journalctl -k`")
     finally:
-        if copy.look().link == rules.CONNECTING:
+        if copy.read_view().link == rules.CONNECTING:
             drbd.disconnect()
     return f"discarded the changes on {copy.node}; `raftctl disks` shows the progress of the resync"
 
 
 def _check_discardable(store: Store, copy: Copy) -> None:
-    disk, view = _survey(store, store.read_for(copy))[0], copy.look()
+    disk, view = _survey(store, store.read_for(copy))[0], copy.read_view()
     if disk.listing(copy.node).me or view.primary:
         refuse(f"this copy of {copy.name} is current or in use: `raftctl disks` shows both copies")
     if view.disk == rules.DISKLESS:
@@ -157,7 +157,7 @@ def remove(store: Store, confirm: Confirm) -> str:
     may_be_newest = listing.me or not listing.exists
     if copy is not None:
         _check_unneeded(copy)
-        if record and others and not current and may_be_newest and copy.look().has_data:
+        if record and others and not current and may_be_newest and copy.read_view().has_data:
             refuse(
                 f"this may be the only current copy of {name}: wait for the resync, or remove the"
                 f" copy on {others[0]} first. If that host is lost, use `raftctl members remove`"
@@ -180,7 +180,7 @@ def _check_unneeded(copy: Copy) -> None:
     for unit in Files("").sets_with(copy.mount):
         remedy = f"systemctl disable --now {agent_of(unit)}"
         refuse(f"{unit} would start without its data: run `{remedy}` on this host first")
-    if copy.look().primary:
+    if copy.read_view().primary:
         refuse(f"{copy.name} is in use: run `systemctl stop {copy.record.directory}` first")
 
 
@@ -209,6 +209,6 @@ def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
 
 def _connects(copy: Copy) -> bool:
     end = time.monotonic() + CONNECT_S
-    while copy.look().link == rules.CONNECTING and time.monotonic() < end:
+    while copy.read_view().link == rules.CONNECTING and time.monotonic() < end:
         time.sleep(0.2)
-    return copy.look().is_connected
+    return copy.read_view().is_connected

@@ -51,7 +51,7 @@ class Copy(NamedTuple):
     def peer(self) -> str:
         return self.record.peer_of(self.node)
 
-    def look(self) -> View:
+    def read_view(self) -> View:
         """Return DRBD's current state of this copy, from /proc/drbd."""
         found = re.match(r"(\w+) ro:(\w+)/\w+ ds:(\w+)/(\w+) . (.)", self._status())
         if found is None:

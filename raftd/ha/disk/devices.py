@@ -23,7 +23,7 @@ _SMALLEST_BYTES = 16 << 20
 
 def check_device(copy: Copy, before: Copy | None, resources: str) -> str:
     """Return the id in the device's metadata, or an empty string if the device is blank."""
-    device, view, real = copy.device, copy.look(), os.path.realpath(copy.device)
+    device, view, real = copy.device, copy.read_view(), os.path.realpath(copy.device)
     if before is not None and view.disk != rules.DISKLESS:
         if real != os.path.realpath(before.device):
             refuse(

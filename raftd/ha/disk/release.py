@@ -25,7 +25,7 @@ def demote(copy: Copy) -> None:
     """Make this host secondary. Kill the processes that keep the disk busy, because the peer cannot
     take over until they have exited. Raises Failure."""
     for attempt in range(1, _ATTEMPTS + 1):
-        view = copy.look()
+        view = copy.read_view()
         if not view.primary:
             return
         if view.frozen:
@@ -53,11 +53,11 @@ def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:
         kill_users(DRBD_MAJOR, copy.minor)
 
     def disconnect() -> None:
-        if copy.look().link != rules.STANDALONE:
+        if copy.read_view().link != rules.STANDALONE:
             drbd.disconnect()
 
     def detach() -> None:
-        if copy.look().is_good:
+        if copy.read_view().is_good:
             copy.mark("abandoned")
         drbd.setup("detach", "--force")
 

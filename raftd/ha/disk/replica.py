@@ -29,8 +29,8 @@ from raftd.workloads import disks
 from raftd.workloads.disk_rules import Listing, Repair, View
 from raftd.workloads.disks import Disk, Report
 
-LOOK_S, IDLE_S = 0.5, 4.0
-"""DRBD's state is polled every LOOK_S. With two current copies, other work runs every IDLE_S."""
+POLL_S, IDLE_S = 0.5, 4.0
+"""DRBD's state is polled every POLL_S. With two current copies, other work runs every IDLE_S."""
 GRACE_S = 5.0
 """A stop waits this long for a freeze to end normally."""
 FENCE_AGAIN_S = 10.0
@@ -60,38 +60,38 @@ class Replica:
         self._errors: dict[str, str] = {}
 
     def run(self) -> None:
-        while not self._host.must_end:
+        while not self._host.must_exit:
             self.step()
             self._pause()
         # A clean disconnect spares the primary the timeout.
-        if "shutdown.target" in _jobs("start") and not self._copy.look().primary:
+        if "shutdown.target" in _jobs("start") and not self._copy.read_view().primary:
             Drbd(self._copy).down()
 
     def _pause(self) -> None:
         host, view = self._host, self._report.view
         is_idle = view.is_good and view.is_peer_good and len(self._disk.record.current) == 2
-        end = host.now() + (IDLE_S if is_idle else 2 * LOOK_S)
-        while not host.must_end and host.now() < end:
-            if not host.pause(LOOK_S) and self._copy.look() != view:
+        end = host.now() + (IDLE_S if is_idle else 2 * POLL_S)
+        while not host.must_exit and host.now() < end:
+            if not host.pause(POLL_S) and self._copy.read_view() != view:
                 return
 
     def step(self) -> None:
         copy = self._copy = find(self._copy.name) or self._copy
-        listing, was_primary = None, copy.look().primary
+        listing, was_primary = None, copy.read_view().primary
         with self._trying("read or update the list of current copies"):
             record = self._store.decide(copy, rules.relist)[1]
             self._disk = Disk(record, {}, self._store.cluster)
             listing = self._disk.listing(copy.node)
         with self._trying("change DRBD's state"):
             # A list from before a promotion must not stop the new primary.
-            if (view := copy.look()).primary == was_primary:
+            if (view := copy.read_view()).primary == was_primary:
                 self._repair(listing, view)
         with self._trying("clear the mount point"):
             if not view.primary and (view.has_data or view.is_peer_good):
                 directory.clear(copy)
         with self._trying("report the state"):
             self._examine()
-            self._tell_agent()
+            self._report_to_agent()
             if listing is not None:
                 self._publish()
 
@@ -131,7 +131,7 @@ class Replica:
             run("systemctl", "stop", "--no-block", self._unit)
         elif repair is not None:
             with locked(copy.name, 0):
-                if copy.look() == view:
+                if copy.read_view() == view:
                     self._reconfigure(repair, listing, view)
 
     def _reconfigure(self, repair: Repair, listing: Listing | None, view: View) -> None:
@@ -181,7 +181,7 @@ class Replica:
 
     def _examine(self) -> None:
         copy, report, owners = self._copy, self._report, self._disk.record.owners
-        view = copy.look()
+        view = copy.read_view()
         if self._is_due("check", RETRY_S if report.problem else CHECK_S) and not view.frozen:
             report = report._replace(problem=Drbd(copy).problem(), ids=())
         if len(report.ids) != len(owners):
@@ -191,7 +191,7 @@ class Replica:
         diverged = copy.is_marked("diverged")
         self._report = report._replace(view=view, device=copy.device, diverged=diverged)
 
-    def _tell_agent(self) -> None:
+    def _report_to_agent(self) -> None:
         copy, disk = self._copy, self._disk._replace(reports={self._copy.node: self._report})
         state, text = disk.state(copy.node), disk.describe(copy.node)
         if not disk.cluster:
@@ -199,7 +199,7 @@ class Replica:
         elif self._report.problem and state == disks.CURRENT:
             state, text = disks.UNKNOWN, f"is misconfigured: {self._report.problem}"
         copy.mark("state", f"{state} its copy of {copy.name} {text}")
-        self._host.tell(f"the copy of {copy.name} {text}")
+        self._host.report_status(f"the copy of {copy.name} {text}")
 
     def _publish(self) -> None:
         store = self._store

@@ -89,7 +89,7 @@ class Store:
         """Apply a rule. Return whether it allows the action, and the resulting record."""
         record = self.read_for(copy)
         # DRBD's state must be newer than the record.
-        allows, write = rule(record.listing(copy.node, self.cluster), copy.look())
+        allows, write = rule(record.listing(copy.node, self.cluster), copy.read_view())
         if write is not None:
             hosts = {copy.node: write.me, copy.peer: write.peer}
             record = self.write_current(record, *filter(hosts.get, hosts))

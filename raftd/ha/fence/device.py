@@ -13,7 +13,7 @@ import struct
 from contextlib import suppress
 
 from raftd.ha.base.plain_files import overwrite
-from raftd.ha.fence.drivers import IPMI, Unfit, alternative, find
+from raftd.ha.fence.drivers import IPMI, UnusableWatchdog, alternative, find
 
 TIMEOUT_S = 5
 SHORT_TIMEOUT_S = 3
@@ -35,7 +35,8 @@ class Device:
         """The shortest timeout that the device accepts. Opening the device may raise it."""
 
     def feed(self, timeout_s: int = TIMEOUT_S) -> None:
-        """Restart the timer with `timeout_s`, or the shortest timeout. Raises Unfit, OSError."""
+        """Restart the timer with `timeout_s`, or the shortest timeout. Raises UnusableWatchdog,
+        OSError."""
         if self._file is None:
             self._open()
         assert self._file is not None
@@ -54,7 +55,7 @@ class Device:
 
         reboot(2) would first shut down all devices, which can hang, and stops the watchdog.
         """
-        with suppress(Unfit, OSError):  # exiting would feed the watchdog
+        with suppress(UnusableWatchdog, OSError):  # exiting would feed the watchdog
             _, is_real = find(self._name, self._top)
             if is_real:
                 overwrite(f"{self._top}/proc/sysrq-trigger", b"b")
@@ -67,12 +68,12 @@ class Device:
         except OSError as error:
             busy = "another program uses it, such as systemd with RuntimeWatchdogSec= or Patroni"
             why = busy if error.errno == errno.EBUSY else error.strerror
-            raise Unfit(f"cannot open {self.path}: {why}; {instead}") from None
+            raise UnusableWatchdog(f"cannot open {self.path}: {why}; {instead}") from None
         if not is_real:
             self.shortest_s = TIMEOUT_S
         elif problem := self._set_up():
             self.disarm()
-            raise Unfit(f"{self.path} {problem}: {instead}")
+            raise UnusableWatchdog(f"{self.path} {problem}: {instead}")
 
     def _set_up(self) -> str:
         """Find the shortest timeout. Return what is wrong with the device, if anything."""

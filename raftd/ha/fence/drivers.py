@@ -18,7 +18,7 @@ SOFTDOG, IPMI = "softdog", "ipmi_watchdog"
 _CLASS = "/sys/class/watchdog"
 
 
-class Unfit(Exception):
+class UnusableWatchdog(Exception):
     """The device cannot be used. The program exits with `code`, and is not restarted."""
 
     def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:
@@ -34,7 +34,7 @@ def alternative(name: str) -> str:
 
 
 def load(name: str, top: str) -> None:
-    """Load the kernel module `name` if it is one of ours and is missing. Raises Unfit.
+    """Load the kernel module `name` if it is one of ours and is missing. Raises UnusableWatchdog.
 
     systemd's modprobe@.service would obey the blacklist, and Ubuntu blacklists softdog. A
     blacklist is meant to prevent automatic loading, but the administrator asked for this module.
@@ -52,11 +52,11 @@ def load(name: str, top: str) -> None:
         if done.returncode == 0:
             return
         problem = " ".join(done.stderr.split()) or f"modprobe exited with status {done.returncode}"
-    raise Unfit(f"cannot load the kernel module {name}: {problem}", ExitCode.NOT_FOUND)
+    raise UnusableWatchdog(f"cannot load the kernel module {name}: {problem}", ExitCode.NOT_FOUND)
 
 
 def find(name: str, top: str) -> tuple[str, bool]:
-    """Return the path of the device, and whether it is a real watchdog. Raises Unfit.
+    """Return the path of the device, and whether it is a real watchdog. Raises UnusableWatchdog.
 
     For tests, a FIFO in /dev may stand in for a watchdog.
     """
@@ -66,18 +66,20 @@ def find(name: str, top: str) -> tuple[str, bool]:
     try:
         status = os.stat(path)
     except OSError:
-        raise Unfit(f"{path} does not exist: {alternative(name)}", ExitCode.NOT_FOUND) from None
+        raise UnusableWatchdog(
+            f"{path} does not exist: {alternative(name)}", ExitCode.NOT_FOUND
+        ) from None
     if stat.S_ISFIFO(status.st_mode):
         return path, False
     number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
     nowayout = text_of(f"{top}/sys/dev/char/{number}/nowayout").strip()
     if not stat.S_ISCHR(status.st_mode) or not nowayout:
-        raise Unfit(
+        raise UnusableWatchdog(
             f"{path} is not in {_CLASS}: specify a device listed there, such as watchdog0,"
             f" or use raftd-fence@{IPMI} for IPMI"
         )
     if nowayout != "0":
-        raise Unfit(f"{path} can never be disarmed (nowayout): {alternative(name)}")
+        raise UnusableWatchdog(f"{path} can never be disarmed (nowayout): {alternative(name)}")
     return path, True
 
 
@@ -85,22 +87,24 @@ def _softdog(top: str) -> str:
     for name in names_in(directory := f"{top}{_CLASS}"):
         if text_of(f"{directory}/{name}/identity").strip() == "Software Watchdog":
             return name
-    raise Unfit("softdog did not create a device: run `dmesg` for details", ExitCode.NOT_FOUND)
+    raise UnusableWatchdog(
+        "softdog did not create a device: run `dmesg` for details", ExitCode.NOT_FOUND
+    )
 
 
 def _ipmi(top: str) -> str:
-    """Check the IPMI watchdog, and return its device path. Raises Unfit.
+    """Check the IPMI watchdog, and return its device path. Raises UnusableWatchdog.
 
     IPMI's driver predates the kernel's watchdog framework. It is not in /sys/class/watchdog,
     and can only be /dev/watchdog. The framework gives that name to watchdog0, if there is one."""
     if os.path.exists(first := f"{top}{_CLASS}/watchdog0"):
-        raise Unfit(
+        raise UnusableWatchdog(
             f"{IPMI} needs /dev/watchdog, which belongs to {text_of(f'{first}/identity').strip()}:"
             " use raftd-fence@watchdog0, or blacklist that driver and reboot"
         )
     parameters = f"{top}/sys/module/{IPMI}/parameters"
     if not os.path.exists(parameters) or not os.path.exists(path := f"{top}/dev/watchdog"):
-        raise Unfit(f"{IPMI} found no BMC: {alternative(IPMI)}", ExitCode.NOT_FOUND)
+        raise UnusableWatchdog(f"{IPMI} found no BMC: {alternative(IPMI)}", ExitCode.NOT_FOUND)
     # A BMC rejects a timeout that is shorter than the pretimeout, and the driver only logs that.
     for parameter, usable in (
         ("nowayout", ("N",)),
@@ -108,7 +112,7 @@ def _ipmi(top: str) -> str:
         ("pretimeout", ("0",)),
     ):
         if (value := text_of(f"{parameters}/{parameter}").strip()) not in usable:
-            raise Unfit(
+            raise UnusableWatchdog(
                 f"{IPMI} was loaded with {parameter}={value}:"
                 f" set {parameter}={usable[0]} in /etc/modprobe.d, and reboot"
             )

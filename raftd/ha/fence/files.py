@@ -43,12 +43,12 @@ class FenceFiles:
             overwrite(f"{self._run}/{self._name}.fence", b"%20d" % (until * 1000))
 
     def has_watchdog_daemon(self) -> bool:
-        return self._keeper() == READY
+        return self._daemon_state() == READY
 
     def watchdog_daemon_is_stopping(self) -> bool:
-        return self._keeper() == STOPPING
+        return self._daemon_state() == STOPPING
 
-    def _keeper(self) -> bytes:
+    def _daemon_state(self) -> bytes:
         with suppress(OSError), open(f"{self._run}/keeper", "rb", 0) as file:
             try:
                 os.lockf(file.fileno(), os.F_TEST, 0)
@@ -80,9 +80,9 @@ class WatchdogFiles:
         self._saved = f"{top}{_SAVED}"
         self._own = os.open(f"{self._run}/keeper", os.O_RDWR | os.O_CREAT, 0o644)
         os.lockf(self._own, os.F_TLOCK, 0)
-        self.say(b"")
+        self.publish_state(b"")
 
-    def say(self, word: bytes) -> None:
+    def publish_state(self, word: bytes) -> None:
         os.ftruncate(self._own, os.pwrite(self._own, word, 0))
 
     def deadlines(self) -> dict[str, float]:

@@ -18,9 +18,9 @@ from queue import SimpleQueue
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.notify import notify
 from raftd.ha.fence.device import Device
-from raftd.ha.fence.drivers import Unfit, load
+from raftd.ha.fence.drivers import UnusableWatchdog, load
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
 
 DEVICE_S = 10.0
 """How long to wait for the device, which may appear late during boot."""
@@ -39,10 +39,12 @@ def main(argv: Sequence[str], top: str = "") -> int:
         try:
             files = WatchdogFiles(top)
         except (BlockingIOError, PermissionError):
-            raise Unfit("another raftd-fence@ service is running: use only one per host") from None
+            raise UnusableWatchdog(
+                "another raftd-fence@ service is running: use only one per host"
+            ) from None
         load(argv[0], top)
         _keep(Device(argv[0], top), files)
-    except Unfit as problem:
+    except UnusableWatchdog as problem:
         print(f"<3>{problem}", file=sys.stderr)
         return problem.code
     except (OSError, ValueError) as error:
@@ -52,8 +54,8 @@ def main(argv: Sequence[str], top: str = "") -> int:
 
 
 def _keep(device: Device, files: WatchdogFiles) -> None:
-    keeper = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
-    _begin(keeper)
+    feeder = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
+    _begin(feeder)
     with suppress(OSError):
         notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
     changes: SimpleQueue[frozenset[str]] = SimpleQueue()
@@ -61,21 +63,21 @@ def _keep(device: Device, files: WatchdogFiles) -> None:
     threading.Thread(target=_note, args=(changes, files), daemon=True).start()
     _avoid_delays()
     must_end, late = False, frozenset[str]()
-    while keeper.turn(must_end=must_end):
-        if keeper.late != late:
-            changes.put(late := keeper.late)
+    while feeder.turn(must_end=must_end):
+        if feeder.late != late:
+            changes.put(late := feeder.late)
         # If the process is frozen past the timeout, sigtimedwait reports a signal that never came.
         time.sleep(TURN_S)
         must_end = bool(signal.sigpending() & _STOP)  # they are blocked, so they stay pending
 
 
-def _begin(keeper: WatchdogFeeder) -> None:
+def _begin(feeder: WatchdogFeeder) -> None:
     """Run the first turn, which opens the device. Retry for DEVICE_S if the device is missing."""
     give_up_at = time.monotonic() + DEVICE_S
     while True:
         try:
-            keeper.turn(must_end=False)
-        except Unfit as problem:
+            feeder.turn(must_end=False)
+        except UnusableWatchdog as problem:
             if problem.code != ExitCode.NOT_FOUND or time.monotonic() > give_up_at:
                 raise
             time.sleep(TURN_S)

@@ -28,7 +28,7 @@ from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event, Status
+    from raftd.ha.cluster.responses import Event, Status
 
 T = TypeVar("T")
 

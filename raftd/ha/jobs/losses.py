@@ -20,7 +20,7 @@ from raftd.workloads.jobs import Run, Sighting, why_lost
 from raftd.workloads.keys import BOOTS
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Item, Status
+    from raftd.ha.cluster.responses import Item, Status
 
 _STATUS_TIMEOUT_MS = 1000
 

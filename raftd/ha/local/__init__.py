@@ -1,1 +1,11 @@
-"""The sets of this host. Nothing here knows about the cluster."""
+"""The sets of this host. Nothing here knows about the cluster.
+
+* **The set.** `runner` finds, starts and watches the units, and `dependencies` finds what they
+  require. `admission` refuses unsafe sets. `settings` reads the unit's TOML file.
+* **Stopping.** `stopper` stops or kills the set, and `stop_order` resolves deadlocks at shutdown.
+* **Containers.** `clients` finds commands such as `docker run`, and `external_workloads` checks
+  that their containers stop with the set.
+* **Health.** `check` runs the health check, and `crashes` detects crash loops.
+* **The host.** `host` wraps the clock, signals and child processes, and `systemctl` calls systemd.
+  `files` manages the files in /run and /etc. `turns` serializes the agents' expensive work.
+"""

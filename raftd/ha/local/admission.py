@@ -30,7 +30,7 @@ _UNGUARDED = "and would start at boot without the lock if the agent were disable
 
 
 class Verdict(NamedTuple):
-    """The result of `judge`."""
+    """The result of `validate_set`."""
 
     members: list[SetUnit]
     """The units that must not run without the lock, even after a refusal. None of them belongs to
@@ -52,7 +52,8 @@ class Verdict(NamedTuple):
 
     @property
     def warning(self) -> str:
-        """The warning of an agent that keeps running. `Obstacles` reports an unloadable unit."""
+        """The warning of an agent that keeps running. `StartBlockers` reports an unloadable
+        unit."""
         if self.refusal is None:
             return self.at_boot
         is_unloadable = self.can_continue and not self.at_boot
@@ -66,7 +67,7 @@ def unsaved_sets(graph: Graph, files: Files) -> Sets:
     return {root: discover(graph, root) for root in map(elected_by, agents)}
 
 
-def judge(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
+def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
     """Discover and validate the set of the unit `name`. `others` are this host's other sets."""
     if (sentence := _not_electable(graph, name)) is not None:
         return Verdict([], _refused(sentence))

@@ -48,14 +48,14 @@ class Check:
         """The time at which `poll` must next be called, unless a probe exits earlier."""
         if self._probe is None:
             return self._due
-        return self._began + (0 if self._probe.has_ended() else self.settings.timeout_s)
+        return self._began + (0 if self._probe.has_exited() else self.settings.timeout_s)
 
     def poll(self) -> None:
         now, probe = self._host.now(), self._probe
         if probe is None:
             if now >= self._due:
                 self._probe, self._began = self._host.fork(self._work), now
-        elif probe.has_ended():
+        elif probe.has_exited():
             said = probe.close().strip().rpartition("\n")[2] or probe.problem
             self._count_result("" if probe.status == 0 else said or f"status {probe.status}")
         elif now >= self._began + self.settings.timeout_s:

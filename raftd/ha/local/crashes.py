@@ -65,7 +65,7 @@ class Crashes:
             since_s = min(now - self._began, self._limit.window_s)
             self._due, self._query_ends = math.inf, now + TIMEOUT_S
             self._query = self._host.fork(JournalQuery(units, since_s))
-        elif self._query is not None and (self._query.has_ended() or now >= self._query_ends):
+        elif self._query is not None and (self._query.has_exited() or now >= self._query_ends):
             self._seen = {each: self._seen.get(each, now) for each in crashed(self.close())}
 
     def close(self) -> str:

@@ -11,7 +11,7 @@
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent manages the set.
 /run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
-/run/raftd-elect/*.news         Results of queries that all agents share: see news.py.
+/run/raftd-elect/*.news         Results of queries that all agents share: see `SharedQueries`.
 /etc/raftd/elected/NAME.set     A line for each unit: the fields of `SetUnit`. From this, the
                                 generator in packaging/ creates the guards, also at boot.
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
@@ -64,7 +64,7 @@ _INSTALLED_NS = os.stat(__file__).st_ctime_ns
 """When this version was installed. It is read once, because an upgrade may remove the file."""
 
 
-class Memory(NamedTuple):
+class SavedLease(NamedTuple):
     """The lease as saved for the next process. `until` is None if the set was not running here."""
 
     lease: int
@@ -86,9 +86,9 @@ class Files(FenceFiles):
 
     # ---- the lease and the permit
 
-    def remember(self, memory: Memory, *, permits: bool) -> None:
+    def save_lease(self, saved_lease: SavedLease, *, permits: bool) -> None:
         """Save the lease and its deadline. Open the start guard if `permits`, or else close it."""
-        lease, until, margins = memory
+        lease, until, margins = saved_lease
         stop_ms = -1 if margins.stop_s is None else margins.stop_s * 1000
         numbers = (lease, (until or 0) * 1000, margins.ttl_s * 1000, stop_ms)
         if margins.fences:
@@ -113,16 +113,16 @@ class Files(FenceFiles):
                 if os.readlink(link := f"{self._run}/{each}.deadline") == f"{self._name}.lease":
                     os.unlink(link)
 
-    def recall(self) -> Memory | None:
-        """Return the lease that `remember` has saved, or None if there is none."""
+    def load_lease(self) -> SavedLease | None:
+        """Return the lease that `save_lease` has saved, or None if there is none."""
         own, permit = numbers_in(f"{self._permit}.lease"), numbers_in(self._permit)
         if len(permit) == 2 and permit[:1] != own[:1]:  # written by an agent of raftd 0.1
-            return Memory(permit[0], permit[1] / 1000, Margins())
+            return SavedLease(permit[0], permit[1] / 1000, Margins())
         if len(own) != 4:
             return None
         fences = numbers_in(f"{self._permit}.fenced") == own[:1]
         margins = Margins(own[2] / 1000, None if own[3] < 0 else own[3] / 1000, fences)
-        return Memory(own[0], own[1] / 1000 or None, margins)
+        return SavedLease(own[0], own[1] / 1000 or None, margins)
 
     def permits(self) -> bool:
         return len(numbers_in(self._permit)) == 2
@@ -149,10 +149,10 @@ class Files(FenceFiles):
         overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
         return False
 
-    def news(self, name: str) -> str:
+    def shared_result(self, name: str) -> str:
         return text_of(f"{self._run}/{name}.news")
 
-    def save_news(self, name: str, text: str) -> None:
+    def save_shared_result(self, name: str, text: str) -> None:
         """Share a query result with the other agents. If this fails, each makes its own query."""
         with suppress(OSError):
             overwrite(new := f"{self._permit}.new", text.encode())
@@ -175,8 +175,8 @@ class Files(FenceFiles):
 
     def _mark_held(self, *, is_held: bool) -> None:
         self._is_held = is_held
-        if (memory := self.recall()) is not None:
-            self.remember(memory, permits=self.permits())
+        if (saved_lease := self.load_lease()) is not None:
+            self.save_lease(saved_lease, permits=self.permits())
 
     # ---- sets
 

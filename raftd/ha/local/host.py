@@ -24,7 +24,7 @@ _FENCED_NICENESS = -15
 _MOST_BYTES = 1 << 24
 _SCRIPT_BYTES = 1 << 16
 _SPARED = "/run/raftd-elect/{}.spared"
-"""A line for each service in `Foreign.spared`: its name, and 1 or 0."""
+"""A line for each service in `ExternalWorkloads.spared`: its name, and 1 or 0."""
 _killed: list[int] = []
 """Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
 
@@ -75,7 +75,7 @@ class Command:
         finally:
             os._exit(status)
 
-    def has_ended(self, *, wait: bool = False) -> bool:
+    def has_exited(self, *, wait: bool = False) -> bool:
         if self.status is None:
             # The child stays a zombie until `close`, so its PID cannot be reused.
             flags = os.WEXITED | os.WNOWAIT | (0 if wait else os.WNOHANG)
@@ -109,9 +109,9 @@ def _file_in_memory() -> int:
 def ask(names: Sequence[str]) -> list[Unit]:
     """Query systemd about units, and block until it responds. Raises Failure.
 
-    The agent has deadlines, so it uses `Systemctl.ask` instead."""
+    The agent has deadlines, so it uses `Systemctl.show` instead."""
     command = Command(show(*names))
-    command.has_ended(wait=True)
+    command.has_exited(wait=True)
     found = read(command.close())
     if len(found) != len(names) or not found[-1].state:
         raise Failure("systemd does not respond")
@@ -127,12 +127,12 @@ def address_program() -> Callable[[Sequence[str]], int]:
 class Host:
     """The agent's interface to the operating system.
 
-    Signals are handled only in `pause`. SIGTERM and SIGINT set `must_end`, and SIGHUP sets
+    Signals are handled only in `pause`. SIGTERM and SIGINT set `must_exit`, and SIGHUP sets
     `must_reload`."""
 
     def __init__(self) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
-        self.must_end = self.must_reload = False
+        self.must_exit = self.must_reload = False
         self.turns = Turns()
         self._fed = 0.0
         """When systemd's watchdog was last fed."""
@@ -147,7 +147,7 @@ class Host:
     users_of = staticmethod(users_of)
     settings = staticmethod(load)
 
-    def hurry(self) -> None:
+    def raise_priority(self) -> None:
         """Raise the agent's priority, so that even on a busy host it can confirm a stop before the
         watchdog resets the host."""
         with suppress(OSError):
@@ -160,7 +160,7 @@ class Host:
         self.turns.expire(self.now())
         received = signal.sigtimedwait(_SIGNALS, max(0.0, seconds))
         if received is not None:
-            self.must_end |= received.si_signo in _STOP
+            self.must_exit |= received.si_signo in _STOP
             self.must_reload |= received.si_signo == signal.SIGHUP
         return received is not None and received.si_signo != signal.SIGURG
 
@@ -171,7 +171,7 @@ class Host:
             self._fed, self._watchdog_s = self.now(), watchdog_s
             _notify(f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1")
 
-    def tell(self, status: str) -> None:
+    def report_status(self, status: str) -> None:
         """Show a status in `systemctl status` and log it, unless it is unchanged."""
         if status != self._told:
             self._told = status
@@ -189,7 +189,7 @@ class Host:
         """Start systemctl with these arguments, without waiting for it."""
         command = Command(words)
         if command.problem:
-            self.tell(f"cannot run systemctl: {command.problem}")
+            self.report_status(f"cannot run systemctl: {command.problem}")
         return command
 
     def fork(self, work: Callable[[], object]) -> Command:
@@ -228,7 +228,7 @@ class Host:
             except OSError:
                 _signal(self.processes(group), signal.SIGKILL)
             return
-        if unit in self._killers and self._killers[unit].has_ended():
+        if unit in self._killers and self._killers[unit].has_exited():
             self._killers.pop(unit).close()
         if unit not in self._killers:
             self._killers[unit] = Command(("kill", "--kill-whom=all", "--signal=KILL", unit))
@@ -257,11 +257,11 @@ class Host:
         if self._groups.can_see(group):
             self._groups.seal(group, is_sealed=is_sealed)
 
-    def recall_spared(self, name: str) -> dict[str, bool]:
+    def load_spared(self, name: str) -> dict[str, bool]:
         rows = (line.partition(" ") for line in text_of(_SPARED.format(name)).splitlines())
         return {unit: was_empty == "1" for unit, _, was_empty in rows}
 
-    def remember_spared(self, name: str, spared: Mapping[str, bool]) -> None:
+    def save_spared(self, name: str, spared: Mapping[str, bool]) -> None:
         with suppress(OSError):  # the next agent process would then kill these stop commands
             if text := "".join(f"{unit} {was_empty:d}\n" for unit, was_empty in spared.items()):
                 overwrite(_SPARED.format(name), text.encode())

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from raftd.ha.local.admission import Sets, Verdict, judge, unsaved_sets
+from raftd.ha.local.admission import Sets, Verdict, unsaved_sets, validate_set
 from raftd.ha.local.dependencies import failed_dependency
+from raftd.ha.local.external_workloads import ExternalWorkloads
 from raftd.ha.local.files import Files
-from raftd.ha.local.foreign import Foreign
 from raftd.ha.local.host import Host, address_program
 from raftd.ha.local.systemctl import CHANGING_S, Systemctl, Wait
 from raftd.ha.systemd.unit import ADDRESS, Unit
@@ -15,7 +15,7 @@ from raftd.ha.systemd.unit_set import (
     Graph,
     SetUnit,
     comparable,
-    foreign_slices,
+    external_slices,
     further_locks,
     mount_users,
 )
@@ -41,7 +41,7 @@ class Runner:
         self.members = files.members()
         self.further_locks = further_locks(self.members)
         """The locks that the set needs in addition to the lock of its elected unit."""
-        self.foreign = Foreign(name, host)
+        self.external = ExternalWorkloads(name, host)
         self.units: dict[str, Unit] = {}
         """The state of each member as systemd last reported it. Empty until `refresh`."""
         self.comparable: list[str] = []
@@ -96,7 +96,7 @@ class Runner:
         while True:
             saved = files.other_sets()
             others = {**saved, **unsaved_sets(graph, files)}
-            verdict = judge(graph, self._name, others, fences=self.fences)
+            verdict = validate_set(graph, self._name, others, fences=self.fences)
             members, former = verdict.members, []
             if not is_first:
                 members = members or files.members()
@@ -120,7 +120,7 @@ class Runner:
         self._host.forget(self.units)
         self.generation, self._ask_at, self._former = generation, 0.0, former
         if has_changed and guards != files.guarded():
-            self.systemctl.do(wait, "daemon-reload")
+            self.systemctl.run(wait, "daemon-reload")
         return verdict
 
     def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
@@ -181,8 +181,8 @@ class Runner:
     def start(self, wait: Wait) -> None:
         """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
         self._was_active, self._was_sound, self._helpers = set(), set(), set()
-        self.foreign.prepare_start(self.units)
-        for each in foreign_slices(self.members):
+        self.external.prepare_start(self.units)
+        for each in external_slices(self.members):
             self._host.seal(each.group, is_sealed=False)
         if self.root.has_ended:
             pulled = {name for each in self.members if each.starts for name in self._pulls(each)}
@@ -193,7 +193,7 @@ class Runner:
             names = [name for name in needed if self.units[name].has_ended]
         self._ask_at = 0.0
         if names:
-            self.systemctl.do(wait, "start", "--", *names)
+            self.systemctl.run(wait, "start", "--", *names)
         self._started_at = self._host.now()
 
     def _pulls(self, member: SetUnit) -> tuple[str, ...]:
@@ -249,7 +249,7 @@ class Runner:
         if not ended:
             return None
         name = min(ended, key=lambda name: self.units[name].state != "failed")
-        how = self.units[name].how_ended(was_active=name in self._was_active)
+        how = self.units[name].how_stopped(was_active=name in self._was_active)
         return how if name == self._name else f"has failed ({name} {how})"
 
     def failed_dependency(self, wait: Wait) -> str:
@@ -281,7 +281,7 @@ class Runner:
     # ---- systemd
 
     def graph(self, wait: Wait, hints: Mapping[str, Collection[str]] | None = None) -> Graph:
-        return Graph(lambda names: self.systemctl.ask(names, wait), hints or {})
+        return Graph(lambda names: self.systemctl.show(names, wait), hints or {})
 
     def known_graph(self, wait: Wait) -> Graph:
         """Return a graph that asks systemd only about units outside the set."""
@@ -291,7 +291,7 @@ class Runner:
 
     def update(self, wait: Wait) -> None:
         names = [each.name for each in self.members] or [self._name]
-        self._take(dict(zip(names, self.systemctl.ask(names, wait), strict=True)))
+        self._take(dict(zip(names, self.systemctl.show(names, wait), strict=True)))
 
     def _take(self, units: dict[str, Unit]) -> None:
         self.units = units

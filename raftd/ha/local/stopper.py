@@ -9,7 +9,7 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
 from raftd.ha.local.systemctl import CHANGING_S, Wait
 from raftd.ha.systemd.unit import ADDRESS
-from raftd.ha.systemd.unit_set import SetUnit, foreign_slices, inside
+from raftd.ha.systemd.unit_set import SetUnit, external_slices, inside
 
 
 class Stopper:
@@ -46,17 +46,17 @@ class Stopper:
         runner = self._runner
         if not members:
             return
-        look_at = self._host.now() + CHANGING_S
+        poll_at = self._host.now() + CHANGING_S
         knows_processes = not runner.root.has_ended  # a start was interrupted otherwise
 
-        def look_meanwhile() -> None:
-            nonlocal look_at, knows_processes
+        def poll_meanwhile() -> None:
+            nonlocal poll_at, knows_processes
             wait()
-            if self._host.now() >= look_at and (self._host.must_end or not knows_processes):
+            if self._host.now() >= poll_at and (self._host.must_exit or not knows_processes):
                 self._unblock(wait)
-                look_at, knows_processes = self._host.now() + CHANGING_S, True
+                poll_at, knows_processes = self._host.now() + CHANGING_S, True
 
-        runner.systemctl.do(look_meanwhile, "stop", "--", *(each.name for each in members))
+        runner.systemctl.run(poll_meanwhile, "stop", "--", *(each.name for each in members))
         runner.update(wait)
         self._kill_leftovers(members)
 
@@ -69,20 +69,20 @@ class Stopper:
         if names := deadlocked(graph, runner.units):
             self._kill_leftovers(runner.members)
             words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
-            runner.systemctl.do(wait, *words)
+            runner.systemctl.run(wait, *words)
 
     def _kill_leftovers(self, members: Sequence[SetUnit]) -> None:
         runner = self._runner
         for each in members:
             if runner.units[each.name].has_ended and runner.has_processes(each.name, each.group):
-                self._host.tell(f"killing leftover processes of {each.name}")
+                self._host.report_status(f"killing leftover processes of {each.name}")
                 self._host.kill(each.name, each.group)
 
     def prepare_stop(self) -> None:
         """Decide which stop commands survive a kill. Call this before the first `stop`."""
         runner = self._runner
         active = [name for name, unit in runner.units.items() if unit.remains and unit.is_active]
-        runner.foreign.prepare_stop(
+        runner.external.prepare_stop(
             runner.units, [name for name in active if runner.is_empty(name)]
         )
 
@@ -94,9 +94,9 @@ class Stopper:
         runner = self._runner
         # The guard does not protect a slice that is still active, and the engine may be about to
         # start a container.
-        for each in foreign_slices(runner.members):
+        for each in external_slices(runner.members):
             self._host.seal(each.group, is_sealed=True)
-        spared = runner.foreign.spared
+        spared = runner.external.spared
         kept = [each for each in runner.members if each.name in spared or each.role == "mount"]
         for each in runner.members:
             can_be_killed = each.name.endswith((".service", ".socket", ".slice"))

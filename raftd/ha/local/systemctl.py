@@ -23,21 +23,21 @@ class Systemctl:
     def __init__(self, host: Host) -> None:
         self._host = host
 
-    def ask(self, names: Sequence[str], wait: Wait) -> list[Unit]:
+    def show(self, names: Sequence[str], wait: Wait) -> list[Unit]:
         """Return the properties of these units, retrying until systemd responds."""
         while True:
-            found = read(self.do(wait, *show(*names)))
+            found = read(self.run(wait, *show(*names)))
             if len(found) == len(names) and found[-1].state:
                 return found
             again = self._host.now() + CHANGING_S
             while self._host.now() < again:
                 wait()
 
-    def do(self, wait: Wait, *words: str) -> str:
+    def run(self, wait: Wait, *words: str) -> str:
         """Run systemctl with these arguments, and return its output."""
         command = self._host.begin(*words)
         try:
-            while not command.has_ended():
+            while not command.has_exited():
                 wait()
         finally:
             output = command.close()

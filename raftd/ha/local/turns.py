@@ -54,14 +54,14 @@ class Turns:
         """Call this regularly. It ends a MOVE turn that has lasted too long."""
         self._move_ends = min(self._move_ends, now + MOVE_S) if self.has(MOVE) else math.inf
         if now >= self._move_ends:
-            self.give_back(MOVE)
+            self.release(MOVE)
 
-    def give_back(self, kind: str) -> None:
+    def release(self, kind: str) -> None:
         if (file := self._taken.pop(kind, None)) is not None:
             fcntl.flock(file, fcntl.LOCK_UN)  # a forked health check may share the descriptor
             os.close(file)
 
-    def bequeath(self) -> None:
+    def keep_across_exec(self) -> None:
         """Keep the RELOAD turn across the following exec."""
         if (file := self._taken.get(RELOAD)) is not None:
             os.set_inheritable(file, True)

@@ -16,12 +16,12 @@ from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import do, leases
 from raftd.ha.local.files import Files
 from raftd.ha.reboot import turns
-from raftd.ha.reboot.steps import Postponed, danger, problem, wait_until_none
+from raftd.ha.reboot.steps import Postponed, problem, wait_until_none, why_unsafe_to_stop
 from raftd.ha.reboot.this_host import RebootHost
 from raftd.workloads.reboots import NO_BOOT, Turn
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 TURN_S = 300
 """If a node does not come back, no other node restarts or reboots for this long."""
@@ -41,7 +41,7 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
     name, lease = _take_turn(session, host)
     try:
-        wait_until_none(session, host, danger)
+        wait_until_none(session, host, why_unsafe_to_stop)
         _check_services(session)
     except BaseException:
         _release(session, lease)
@@ -79,11 +79,11 @@ def _check_services(session: Session) -> None:
     A direct lease is never at risk: the node extends it by the grace period before it stops."""
     for name in sorted(Files("").elected()):
         files = Files(name)
-        memory = files.recall()
-        if memory is None or not files.permits() or files.hold() is not None:
+        saved_lease = files.load_lease()
+        if saved_lease is None or not files.permits() or files.hold() is not None:
             continue
-        is_short = memory.margins.ttl_s - memory.margins.term_s < ABSENCE_S
-        if is_short and not leases(session).get(memory.lease, {}).get("direct"):
+        is_short = saved_lease.margins.ttl_s - saved_lease.margins.term_s < ABSENCE_S
+        if is_short and not leases(session).get(saved_lease.lease, {}).get("direct"):
             sentence = f"refused: {name} runs on this host, and its ttl is too short for a restart"
             raise Failure(f"{sentence} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 

@@ -20,7 +20,7 @@ from raftd.ha.reboot.this_host import CHECKS, RebootHost
 from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Status
+    from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 1.0
 
@@ -65,7 +65,7 @@ class Steps:
             raise Failure(sentence, ExitCode.REFUSED)
         if (reason := why_not()) is not None:
             if ours is not None:  # the step that took it was interrupted
-                self._give_back(ours)
+                self._release(ours)
             self._say("nothing", reason)
             return
         if theirs is not None:
@@ -85,11 +85,11 @@ class Steps:
         if (failure := self._host.failing_check()) is not None:
             sentence = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
             raise Failure(sentence, ExitCode.FAILED)
-        self._give_back(turn)
+        self._release(turn)
         self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
 
     def _take(self, before: Turn | None, name: str) -> Turn:
-        status = wait_until_none(self._session, self._host, danger)
+        status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
         self._check_idle(name)
         own = turns.member(status, name)
         drained = own is not None and own.get("drained") is True
@@ -103,7 +103,9 @@ class Steps:
 
     def _reboot(self, turn: Turn) -> None:
         try:
-            wait_until_none(self._session, self._host, danger)  # again, now with the turn
+            wait_until_none(
+                self._session, self._host, why_unsafe_to_stop
+            )  # again, now with the turn
             self._check_idle(turn.node)
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
@@ -112,7 +114,7 @@ class Steps:
         except BaseException:
             if not self._host.is_stopping():
                 with suppress(Failure):  # the next step then releases the turn
-                    self._give_back(turn)
+                    self._release(turn)
             raise
 
     def _check_idle(self, name: str) -> None:
@@ -135,10 +137,10 @@ class Steps:
                 return f"{findings.sentence(each)}; run `raftctl doctor` for a suggested fix"
         return None
 
-    def _give_back(self, turn: Turn) -> None:
+    def _release(self, turn: Turn) -> None:
         if not turn.drained:
             self._undrain()
-        turns.give_back(self._session, turn)
+        turns.release(self._session, turn)
 
     def _status(self) -> Status:
         return fetch_status(self._session)  # type: ignore[return-value]
@@ -171,7 +173,7 @@ def problem(status: Status) -> str | None:
     return None if status["writable"] else f"the cluster cannot write: {status.get('reason')}"
 
 
-def danger(status: Status) -> str | None:
+def why_unsafe_to_stop(status: Status) -> str | None:
     """Return why it is unsafe to stop this node, or None."""
     if not status["writable"]:
         return f"the cluster cannot write: {status.get('reason')}"

@@ -15,7 +15,7 @@ from raftd.workloads.keys import REBOOT
 from raftd.workloads.reboots import Turn
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.answers import Event, Member, Status
+    from raftd.ha.cluster.responses import Event, Member, Status
 
 _KEY = encoding.wire(REBOOT.encode())
 FREE_IT = f"run `raftctl kv delete {REBOOT}` to let other hosts reboot"
@@ -45,7 +45,7 @@ def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> b
     return _change(session, 0 if before is None else before.revision, put)
 
 
-def give_back(session: Session, turn: Turn) -> None:
+def release(session: Session, turn: Turn) -> None:
     """Release the turn, unless it has changed since it was read. Raises Failure."""
     _change(session, turn.revision, {"delete": _KEY})
 

@@ -74,7 +74,7 @@ class Unit(NamedTuple):
         """Whether the unit is inactive or failed, and systemd is not about to restart it."""
         return self.state in {"inactive", "failed"}
 
-    def how_ended(self, *, was_active: bool) -> str:
+    def how_stopped(self, *, was_active: bool) -> str:
         if self.result not in {"", "success"}:
             return f"has failed ({self.result})"
         return "has ended" if was_active else "could not start"  # perhaps because of another unit

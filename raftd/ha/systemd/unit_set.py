@@ -1,7 +1,7 @@
 """Discovers the set of an elected unit. Each further `SetUnit` of the set has one of these roles:
 
     part       stops with a member (PartOf=), or a member starts it and it is bound to one.
-               A part can be a slice, with processes that others have started: see `foreign`
+               A part can be a slice, with the processes of external workloads
     address    a floating address that a member starts, directly or through other services
     trigger    a socket, timer or path that starts a member
     triggered  a service that a trigger in the set starts
@@ -236,7 +236,7 @@ def mount_users(graph: Graph, members: Sequence[SetUnit]) -> dict[str, str]:
     return {name: "Condition" if name in pulled else "Assert" for name in users}
 
 
-def foreign_slices(members: Sequence[SetUnit]) -> list[SetUnit]:
+def external_slices(members: Sequence[SetUnit]) -> list[SetUnit]:
     """Return the slices in which no member runs, so that they are only for foreign processes.
     The generator gives the same slices a guard that keeps containers from starting in them."""
     slices = [each for each in members if each.name.endswith(".slice")]

@@ -15,7 +15,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from raftd.api.base.access import Caller
-from raftd.api.base.answer import Answer
+from raftd.api.base.pending_result import PendingResult
 from raftd.varlink.protocol import INVALID_PARAMETER, CallError
 
 Reply = Mapping[str, object]
@@ -26,7 +26,7 @@ class Later(msgspec.Struct, Generic[T], eq=False):
     """A deferred reply, which `to_reply` builds when the answer arrives. It uses no task, because
     thousands of calls may wait like this. `to_reply` may raise CallError."""
 
-    answer: Answer[T]
+    answer: PendingResult[T]
     to_reply: Callable[[T], Reply]
 
     def reply(self, result: Any) -> Reply:

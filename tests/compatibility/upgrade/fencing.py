@@ -32,7 +32,7 @@ from raftctl.fence.keeper import TURN_S, WatchdogFeeder
     CURRENT: """
 from raftd.ha.fence.device import Device
 from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 """,
 }
 _DAEMON = """

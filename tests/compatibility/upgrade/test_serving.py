@@ -16,8 +16,8 @@ from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
 from raftd.ha.base.margins import Margins
 from raftd.ha.fence.device import TIMEOUT_S, Device
+from raftd.ha.fence.feeder import WatchdogFeeder
 from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.keeper import WatchdogFeeder
 from raftd.ha.local.files import Files
 from raftd.workloads import agents, keys, preferences
 from raftd.workloads.status import Status
@@ -84,7 +84,7 @@ async def test_the_preference_and_the_records_of_the_agents_are_understood(
         assert preferences.last_holder(holder, service) == "node1"
 
         for node in expected["members"]:
-            lease = files_of(tmp_path, node).recall().lease
+            lease = files_of(tmp_path, node).load_lease().lease
             place = await get(keys.place_of(UNIT, lease))
             report = agents.decode((await get(keys.report_of(UNIT, lease))).value)
             runs, waits = (Status.RUNS, agents.RUNNING), (Status.WAITS, agents.WAITING)
@@ -95,11 +95,15 @@ async def test_the_preference_and_the_records_of_the_agents_are_understood(
 def test_a_new_agent_reads_the_files_of_the_holder_and_of_a_standby(tmp_path, expected):
     holder, standby = files_of(tmp_path, "node1"), files_of(tmp_path, "node2")
     assert (holder.permits(), holder.is_fenced()) == (True, True)
-    assert holder.recall().until == expected["deadline"]
-    assert (standby.permits(), standby.is_fenced(), standby.recall().until) == (False, False, None)
+    assert holder.load_lease().until == expected["deadline"]
+    assert (standby.permits(), standby.is_fenced(), standby.load_lease().until) == (
+        False,
+        False,
+        None,
+    )
     for files in (holder, standby):
         assert files.is_registered()
-        assert files.recall().margins == Margins(TTL_S, fences=True)
+        assert files.load_lease().margins == Margins(TTL_S, fences=True)
         assert [member.name for member in files.members()] == [UNIT]
 
 
@@ -111,10 +115,10 @@ def test_a_new_watchdog_daemon_stops_feeding_before_the_stored_deadline(tmp_path
     with (top / "dev/standin").open("r+b", buffering=0) as fifo:
         os.set_blocking(fifo.fileno(), False)
         device = Device("standin", str(top))
-        keeper = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: now)
-        keeper.turn(must_end=False)
+        feeder = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: now)
+        feeder.turn(must_end=False)
         assert fifo.read()
         now += 2
-        keeper.turn(must_end=False)
-        assert (fifo.read(), keeper.late) == (None, {UNIT})
+        feeder.turn(must_end=False)
+        assert (fifo.read(), feeder.late) == (None, {UNIT})
         device.disarm()

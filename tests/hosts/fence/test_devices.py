@@ -11,7 +11,7 @@ import time
 import pytest
 
 from raftd.ha.fence.device import TIMEOUT_S
-from raftd.ha.fence.keeper import GRACE_S, TURN_S
+from raftd.ha.fence.feeder import GRACE_S, TURN_S
 from tests.hosts.fence.guest import BOOT_S
 from tests.support.waiting import wait_until
 

@@ -159,7 +159,7 @@ def test_a_promotion_fails_if_the_record_has_changed_meanwhile(host, change):
 
 
 def run_replica(host, seconds):
-    system = SimpleNamespace(now=lambda: host.now, log=print, tell=print)
+    system = SimpleNamespace(now=lambda: host.now, log=print, report_status=print)
     replica = Replica(host.copy, Store.of(host.copy), system)
     for _ in range(seconds):
         replica.step()

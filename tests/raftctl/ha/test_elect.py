@@ -118,9 +118,9 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
         True,
         ("b.service", "raftd-address@1.service", "sysinit.target"),
     )
-    assert restarted.how_ended(was_active=True) == "has ended"
-    assert restarted.how_ended(was_active=False) == "could not start"
-    assert Unit(result="signal").how_ended(was_active=True) == "has failed (signal)"
+    assert restarted.how_stopped(was_active=True) == "has ended"
+    assert restarted.how_stopped(was_active=False) == "could not start"
+    assert Unit(result="signal").how_stopped(was_active=True) == "has failed (signal)"
     (nothing,) = read("")
     assert not nothing.has_ended, "systemd did not answer, so it may run"
 
@@ -129,7 +129,7 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
 def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\necho $*\n")
     command = host.begin("show", "app")
-    while not command.has_ended():
+    while not command.has_exited():
         host.pause(1)
     assert command.close() == "show app\n"
 
@@ -138,9 +138,9 @@ def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
 def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\nexec sleep 60\n")
     command = host.begin("stop", "app")
-    assert not command.has_ended()
+    assert not command.has_exited()
     command.close()
-    assert command.has_ended()
+    assert command.has_exited()
 
 
 @pytest.mark.system
@@ -150,7 +150,7 @@ def test_a_command_that_cannot_be_started_says_nothing(
     monkeypatch.setenv("PATH", "/nowhere")
     for _ in range(3):
         command = host.begin("show", "app")
-        assert command.has_ended()
+        assert command.has_exited()
         assert command.close() == ""
         assert signal.SIGCHLD not in signal.sigpending(), "the next pause would end at once"
     assert capfd.readouterr().out == "cannot run systemctl: No such file or directory\n"
@@ -159,7 +159,7 @@ def test_a_command_that_cannot_be_started_says_nothing(
 def test_sigterm_ends_a_pause(host: Host) -> None:
     signal.pthread_kill(threading.get_ident(), signal.SIGTERM)  # pytest may have other threads
     host.pause(60)
-    assert host.must_end
+    assert host.must_exit
 
 
 @pytest.mark.system
@@ -206,7 +206,7 @@ class Store:
     """node1 has the lock with lease 1, and node2 waits with lease 2."""
 
     def __init__(self, daemon: FakeDaemon) -> None:
-        self.wish: str | None = None
+        self.move_request: str | None = None
         self.drained: list[str] = []
         self.written: list[Any] = []
         daemon.answers.update(Locks=self.locks, Get=self.get, Range=self.range)
@@ -228,7 +228,11 @@ class Store:
 
     def get(self, asked: Parameters) -> Parameters:
         key = a2b_base64(asked["key"])
-        return {"item": None if self.wish is None else canned.item(key, self.wish.encode())}
+        return {
+            "item": None
+            if self.move_request is None
+            else canned.item(key, self.move_request.encode())
+        }
 
     def range(self, _: Parameters) -> Parameters:
         items = [canned.item(f"raftd/drained/{each}".encode(), b"") for each in self.drained]
@@ -262,7 +266,7 @@ class Held(QueuePlace):
 
 
 @pytest.mark.parametrize(
-    "wish, drained, expected",
+    "move_request, drained, expected",
     [
         (None, [], None),
         (None, ["node1"], ("node2", "its node is drained")),
@@ -272,9 +276,11 @@ class Held(QueuePlace):
         ("node3", [], None),
     ],
 )
-def test_a_host_with_the_lock_knows_who_should_run_the_unit(store, queue, wish, drained, expected):
-    store.wish, store.drained = wish, drained
-    assert queue.better(Held(), queue.wish()) == expected
+def test_a_host_with_the_lock_knows_who_should_run_the_unit(
+    store, queue, move_request, drained, expected
+):
+    store.move_request, store.drained = move_request, drained
+    assert queue.better(Held(), queue.move_request()) == expected
 
 
 def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:

@@ -11,7 +11,7 @@ from raftctl.commands.ha import restart
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import Margins
 from raftd.ha.local import files
-from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.files import Files, SavedLease
 from tests.raftctl.ha.test_reboot import Cluster
 from tests.support import canned
 
@@ -80,7 +80,7 @@ def test_a_restart_does_not_cost_a_service_its_lock(
     (tmp_path / "run/raftd-elect").mkdir(parents=True)
     agent = Files("app.service")
     agent.register()
-    agent.remember(Memory(1, 100.0, Margins(ttl_s)), permits=runs_here)
+    agent.save_lease(SavedLease(1, 100.0, Margins(ttl_s)), permits=runs_here)
     result = raftctl("restart")
     assert (result.code, "raftctl drain" in result.err) == (code, bool(code))
 

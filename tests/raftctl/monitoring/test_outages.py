@@ -19,7 +19,7 @@ from raftd.workloads.keys import UNITS
 from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
-from tests.raftd.ha.agent.test_election import wish
+from tests.raftd.ha.agent.test_election import move_request
 from tests.raftd.ha.agent.test_election_care import hold, resume, three
 from tests.raftd.ha.agent.test_election_faults import seeds
 
@@ -100,7 +100,7 @@ def faults(world, chance):
     return [
         *[restart, stop_all_agents, stop_in_maintenance_mode, holder.stop_elect],
         lambda: holder.end("signal"),
-        lambda: wish(world, other.name),
+        lambda: move_request(world, other.name),
         *[holder.power_off, holder.cut] * (holder.name != "node3"),
         *[holder.kill_elect, other.kill_elect, other.stop_elect, replace_agent_in_maintenance_mode],
     ]

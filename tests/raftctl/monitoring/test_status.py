@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.output import status_view
 from raftd import __version__
-from raftd.ha.cluster.answers import Status
+from raftd.ha.cluster.responses import Status
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.support import canned
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon

@@ -20,7 +20,7 @@ async def hang(*_, **__):
 
 
 async def judged(host):
-    return check.judge(msgspec.to_builtins(await health(host).status(caller=DAEMON)))
+    return check.evaluate(msgspec.to_builtins(await health(host).status(caller=DAEMON)))
 
 
 @pytest.mark.parametrize("fault", ["deaf", "diverged", "slow reads"])

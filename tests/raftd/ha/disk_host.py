@@ -107,7 +107,7 @@ class DiskHost:
     def start(self, words, **_):
         self.commands.append(line := " ".join(words))
         if words[1] in {"primary", "secondary"}:
-            self.show(self.copy.look()._replace(primary=words[1] == "primary"))
+            self.show(self.copy.read_view()._replace(primary=words[1] == "primary"))
         if "write-dev-uuid" in words:
             self.outputs["read-dev-uuid"] = words[-1]
         output = next((text for word, text in self.outputs.items() if word in line), "")

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place, choose
 from raftd.ha.address.kernel import Assigned, Kernel, Link
 from raftd.ha.address.name import Address, parse
@@ -19,7 +20,6 @@ from raftd.ha.address.neighbours import (
     icmp_owner,
     icmp_packets,
 )
-from raftd.ha.address.problem import CannotHave
 from raftd.ha.base.exit_codes import ExitCode
 
 MAC = bytes.fromhex("020000000001")
@@ -68,7 +68,7 @@ def test_a_name_gives_an_address_its_network_and_perhaps_an_interface(
     ],
 )
 def test_a_wrong_name_is_refused_with_what_is_wrong(name: str, reason: str) -> None:
-    with pytest.raises(CannotHave) as caught:
+    with pytest.raises(AddressError) as caught:
         parse(name)
     assert reason in str(caught.value)
     assert caught.value.code == ExitCode.USAGE
@@ -79,7 +79,7 @@ def test_a_wrong_name_is_refused_with_what_is_wrong(name: str, reason: str) -> N
 def test_any_name_gives_a_value_or_a_sentence(name: str) -> None:
     try:
         wanted = parse(name)
-    except CannotHave as problem:
+    except AddressError as problem:
         assert str(problem)
     else:
         assert wanted.ip in wanted.network
@@ -146,7 +146,7 @@ def test_the_interface_is_the_one_in_the_network_or_the_one_that_is_named(
 def test_a_host_that_cannot_have_the_address_says_why(
     name: str, kernel: Kernel, reason: str
 ) -> None:
-    with pytest.raises(CannotHave) as caught:
+    with pytest.raises(AddressError) as caught:
         choose(parse(name), kernel)
     assert reason in str(caught.value)
     assert caught.value.code == ExitCode.REFUSED

@@ -8,13 +8,13 @@ import random
 import pytest
 
 from raftd.ha.address import deadline
-from raftd.ha.address.keeper import AddressMaintainer
+from raftd.ha.address.maintainer import AddressMaintainer
 from raftd.ha.base.margins import Margins
 from raftd.ha.base.plain_files import overwrite
-from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.settings import Settings
 from raftd.ha.systemd.unit_set import SetUnit
-from tests.raftd.ha.address.test_address_keeper import PLACE, Host
+from tests.raftd.ha.address.test_address_maintainer import PLACE, Host
 from tests.raftd.ha.agent.elections import UNIT, Process, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FakeFiles
 from tests.raftd.ha.agent.test_election_care import hold, resume
@@ -45,16 +45,16 @@ def files(tmp_path):
     files = real_files(tmp_path)
     assert deadline_in(tmp_path) == math.inf
     files.save(SET, {})
-    files.remember(Memory(7, 100, SHORT), permits=True)
+    files.save_lease(SavedLease(7, 100, SHORT), permits=True)
     return files
 
 
 def test_the_deadline_is_half_a_tick_before_the_lease_expires(files, tmp_path):
     assert deadline_in(tmp_path) == pytest.approx(99.92)
     assert (tmp_path / f"run/raftd-elect/{UNIT}.lease").stat().st_mode & 0o777 == 0o644
-    files.remember(Memory(7, 200, Margins(60)), permits=False)
+    files.save_lease(SavedLease(7, 200, Margins(60)), permits=False)
     assert deadline_in(tmp_path) == pytest.approx(199.5)
-    files.remember(Memory(7, None, SHORT), permits=False)
+    files.save_lease(SavedLease(7, None, SHORT), permits=False)
     assert deadline_in(tmp_path) == math.inf
 
 
@@ -64,7 +64,7 @@ def test_a_hold_has_no_deadline_even_while_the_disk_hangs(files, tmp_path, monke
     files.save_hold(9)
     assert seen == [math.inf] * 2
     successor = real_files(tmp_path)
-    successor.remember(Memory(7, 110, SHORT), permits=True)
+    successor.save_lease(SavedLease(7, 110, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     successor.save_hold(None)
     assert deadline_in(tmp_path) == pytest.approx(109.92)
@@ -76,18 +76,18 @@ def test_an_agent_of_an_earlier_release_sets_no_deadline_even_after_a_downgrade(
     overwrite(path, b"%20d %20d %6d %6d" % (7, 100_000, 2400, 0))
     assert deadline_in(tmp_path) == math.inf
     successor = real_files(tmp_path)
-    successor.remember(successor.recall(), permits=True)
+    successor.save_lease(successor.load_lease(), permits=True)
     assert deadline_in(tmp_path) == pytest.approx(99.92)
 
 
 def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):
     refused = real_files(tmp_path, ADDRESS)
-    refused.remember(Memory(0, None, SHORT), permits=False)
+    refused.save_lease(SavedLease(0, None, SHORT), permits=False)
     refused.save([], {UNIT: SET})
     refused.retire()
     assert deadline_in(tmp_path) == pytest.approx(99.92)
     files.save([SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")], {})
-    files.remember(Memory(7, 101, SHORT), permits=True)
+    files.save_lease(SavedLease(7, 101, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     assert deadline_in(tmp_path, "192.0.2.11/24/br-0") == pytest.approx(100.92)
     files.retire()
@@ -105,9 +105,9 @@ class BothFiles(FakeFiles):
         self._real = real_files(top)
         self._real.save(SET, {})
 
-    def remember(self, memory, **options):
-        super().remember(memory, **options)
-        self._real.remember(memory, **options)
+    def save_lease(self, memory, **options):
+        super().save_lease(memory, **options)
+        self._real.save_lease(memory, **options)
 
     def save_hold(self, lease):
         super().save_hold(lease)
@@ -131,10 +131,12 @@ class AddressProcess(Host):
         while True:
             self.has_address = False
             process.sleep(1e6, lambda: machine.has_address)
-            self.keeper = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
+            self.maintainer = AddressMaintainer(
+                PLACE, self, self, self.warnings.append, self.time_left
+            )
             while machine.has_address:
                 self.now = machine.world.now
-                due = self.keeper.turn(self.now, has_news=False)
+                due = self.maintainer.turn(self.now, has_news=False)
                 process.sleep(due - self.now, lambda: not machine.has_address)
 
 

@@ -22,7 +22,7 @@ import trio.testing
 
 from raftd.client import deadline, leases, locks
 from raftd.ha.address.deadline import LEAD_TICKS
-from raftd.ha.agent import fitness
+from raftd.ha.agent import eligibility
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
 from raftd.ha.agent.queue import Queue
@@ -289,7 +289,7 @@ class Machine:
         sets without a service, so that the other tests depend on the agent alone."""
         if not self.has_address or self.has_service or self.files.hold():
             return self.has_address
-        _, until, margins = self.files.recall()
+        _, until, margins = self.files.load_lease()
         return until is None or self.world.now < until - LEAD_TICKS * margins.tick_s
 
     @property
@@ -308,9 +308,9 @@ class Machine:
             self.sockets.close()
             self.process.sleep(self.exec_s)
             assert self.world.now <= self.watchdog_at or self.delay is not float, "watchdog"
-            carried, token = fitness.encode(self.agent.fitness), self.agent.tenure.token
-            election = self._election(must_end=self.host.must_end)
-            self.agent.fitness, self.agent.tenure.token = fitness.decode(carried), token
+            carried, token = eligibility.encode(self.agent.eligibility), self.agent.tenure.token
+            election = self._election(must_end=self.host.must_exit)
+            self.agent.eligibility, self.agent.tenure.token = eligibility.decode(carried), token
             election.run()
 
     def reload_elect(self) -> None:
@@ -324,7 +324,7 @@ class Machine:
 
     def _election(self, *, must_end: bool = False) -> Election:
         self.host = FakeHost(self)
-        self.host.must_end = must_end
+        self.host.must_exit = must_end
         self.watchdog_at = float("inf")
         queue = Queue(self.elected, None, self.name, self.sockets)
         self.agent = Agent(self.settings, queue, self.host, self.files)
@@ -333,7 +333,7 @@ class Machine:
     def stop_elect(self) -> None:
         """SIGTERM."""
         assert self.host is not None
-        self.host.must_end = True
+        self.host.must_exit = True
 
     def kill_elect(self, *, restart: bool = True) -> None:
         """SIGKILL. Nobody keeps its lease alive any more, but the unit goes on."""
@@ -345,7 +345,7 @@ class Machine:
 
     @property
     def until(self) -> float:
-        return self.files.recall().until
+        return self.files.load_lease().until
 
     def cut(self) -> None:
         self.world.nodes.cut(self.name, is_cut=True)

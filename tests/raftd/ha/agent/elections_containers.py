@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftd.ha.local import foreign
+from raftd.ha.local import external_workloads
 from tests.raftd.ha.agent import elections
 from tests.raftd.ha.agent.elections import UNIT, Machine
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeHost, FakeProbe, dawdle
@@ -115,9 +115,9 @@ class ContainerMachine(Machine):
 
 
 class ContainerCommand(FakeCommand):
-    def has_ended(self):
+    def has_exited(self):
         waits = self._has_begun and self._verb == "stop" and self._machine.slice_is_stopping
-        return not waits and super().has_ended()
+        return not waits and super().has_exited()
 
     def _show(self, name):
         machine = self._machine
@@ -143,7 +143,7 @@ class ContainerHost(FakeHost):
         return self._commands[-1]
 
     def fork(self, work):
-        hangs = work is foreign._inspect and self._machine.engine_hangs
+        hangs = work is external_workloads._inspect and self._machine.engine_hangs
         return FakeProbe(None) if hangs else super().fork(work)
 
     def processes(self, group):

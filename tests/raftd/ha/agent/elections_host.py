@@ -30,7 +30,7 @@ class FakeCommand(Command):
             machine.world.at(self._ends_at, lambda: None)
             machine.ask(self._verb, *self._names)
 
-    def has_ended(self):
+    def has_exited(self):
         machine = self._machine
         if not self._has_begun:
             return True
@@ -64,7 +64,7 @@ class FakeProbe(Command):
     def __init__(self, status, output=""):
         self.status, self.problem, self._output = status, "", output
 
-    def has_ended(self):
+    def has_exited(self):
         return self.status is not None
 
     def close(self):
@@ -80,7 +80,7 @@ class FakeTurns:
     def has(self, kind):
         return False
 
-    def give_back(self, kind):
+    def release(self, kind):
         pass
 
 
@@ -89,7 +89,7 @@ class FakeHost(Host):
         self._machine = machine
         self._commands = []
         self._told = ""
-        self.must_end = self.must_reload = False
+        self.must_exit = self.must_reload = False
         self.turns = FakeTurns()
 
     def now(self):
@@ -98,12 +98,12 @@ class FakeHost(Host):
     def pause(self, seconds):
         if not seconds:
             return False
-        running = self._commands = [each for each in self._commands if not each.has_ended()]
-        before = self.must_end, self.must_reload
+        running = self._commands = [each for each in self._commands if not each.has_exited()]
+        before = self.must_exit, self.must_reload
 
         def is_woken():
-            has_signal = (self.must_end, self.must_reload) != before
-            return has_signal or any(each.has_ended() for each in running)
+            has_signal = (self.must_exit, self.must_reload) != before
+            return has_signal or any(each.has_exited() for each in running)
 
         sockets = self._machine.sockets
         self._machine.process.sleep(seconds, lambda: sockets.has_signalled or is_woken())
@@ -122,7 +122,7 @@ class FakeHost(Host):
     def log(self, line):
         self._machine.said.append(line)
 
-    def hurry(self):
+    def raise_priority(self):
         pass
 
     def settings(self, name):
@@ -157,10 +157,10 @@ class FakeHost(Host):
         self._machine.end("signal")
         self._machine.has_leftovers &= self._machine.disk_hangs
 
-    def recall_spared(self, name):
+    def load_spared(self, name):
         return self._machine.files.spared
 
-    def remember_spared(self, name, spared):
+    def save_spared(self, name, spared):
         self._machine.files.spared = spared
 
     def remove_address(self, unit, group):
@@ -181,10 +181,10 @@ class FakeFiles(Files):
         self.spared = {}
         self._news = {}
 
-    def news(self, name):
+    def shared_result(self, name):
         return self._news.get(name, "")
 
-    def save_news(self, name, text):
+    def save_shared_result(self, name, text):
         self._news[name] = text
 
     def is_fenced(self):
@@ -197,7 +197,7 @@ class FakeFiles(Files):
         self.fence = until
         dawdle(self._machine)
 
-    def _keeper(self):
+    def _daemon_state(self):
         said = self._machine.watchdog.said
         dawdle(self._machine)
         return said
@@ -214,11 +214,11 @@ class FakeFiles(Files):
     def save_users(self, users):
         pass
 
-    def remember(self, memory, *, permits):
+    def save_lease(self, saved_lease, *, permits):
         dawdle(self._machine)
-        self._memory, self._permits = memory, permits
+        self._memory, self._permits = saved_lease, permits
 
-    def recall(self):
+    def load_lease(self):
         return self._memory
 
     def permits(self):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 from raftd.ha.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
 from tests.raftd.ha.agent.elections_host import dawdle
 
 
@@ -23,14 +23,14 @@ class Watchdog(WatchdogFiles):
         self._is_open = False
         self.process = None
         self.said = b""
-        self.must_end = False
+        self.must_exit = False
         self.resets = 0
         self.countdowns = 1.0
         """The device resets the host so many timeouts after its last feed."""
 
     def start(self):
         if self.process is None or self.process.has_ended:
-            self.must_end = False
+            self.must_exit = False
             self.process = self._spawn(self._keep)
 
     def kill(self):
@@ -45,8 +45,8 @@ class Watchdog(WatchdogFiles):
         self._fires_at = math.inf
 
     def _keep(self):
-        keeper = WatchdogFeeder(self, self, self._now)
-        while keeper.turn(must_end=self.must_end):
+        feeder = WatchdogFeeder(self, self, self._now)
+        while feeder.turn(must_end=self.must_exit):
             self.process.sleep(TURN_S)
         self.said = b""
 
@@ -55,7 +55,7 @@ class Watchdog(WatchdogFiles):
         dawdle(self._machine, self.process)
         return now
 
-    def say(self, word):
+    def publish_state(self, word):
         dawdle(self._machine, self.process)
         self.said = word
 

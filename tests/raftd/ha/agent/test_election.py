@@ -28,7 +28,7 @@ def world(make_world) -> World:
     return world
 
 
-def wish(world: World, node: str) -> None:
+def move_request(world: World, node: str) -> None:
     world.put(f"{MOVES}{world.unit}", node)
 
 
@@ -253,7 +253,7 @@ def test_a_unit_that_runs_already_is_stopped_if_nobody_knows_who_has_the_lock(ma
 
 
 def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
-    wish(world, "node3")
+    move_request(world, "node3")
     world.run(3)
     assert world.running() == ["node3"]
     assert world.get(WISH) is None
@@ -264,7 +264,7 @@ def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
 def test_a_wish_for_a_node_that_does_not_wait_is_forgotten(world: World) -> None:
     world["node3"].stop_elect()
     world.run(1)
-    wish(world, "node3")
+    move_request(world, "node3")
     world.run(3)
     assert (world.running(), world.get(WISH)) == (["node1"], None)
 

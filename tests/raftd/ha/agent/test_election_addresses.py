@@ -10,7 +10,7 @@ from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
-from tests.raftd.ha.agent.test_election import NODES, wish
+from tests.raftd.ha.agent.test_election import NODES, move_request
 from tests.raftd.ha.agent.test_election_care import hold, resume, three
 
 __all__ = ["make_world", "three"]
@@ -95,7 +95,7 @@ def test_no_service_stops_while_all_disks_hang(three, margins):
     world = three(margins, CheckSettings("command", "probe", timeout_s=100), unit=TARGET)
     world.run(GRACE_S)
     world.least = 1
-    wish(world, "node9")  # the holder keeps trying to delete this
+    move_request(world, "node9")  # the holder keeps trying to delete this
     world.nodes.freeze_disks(are_frozen=True)
     world["node1"].check_status, world["node1"].systemd_hangs = None, True
     world.run(60)
@@ -151,7 +151,7 @@ def test_the_default_waits_for_the_feature_level_and_then_for_a_move(three, elec
     world.run(2)
     assert (ttls(world), finding(world)) == (SHORT | {"node1": 15}, "")
     world.least = 0
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(3)
     assert (ttls(world), world.running()) == (SHORT, ["node2"])
 

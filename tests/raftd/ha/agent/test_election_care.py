@@ -13,7 +13,7 @@ from raftd.workloads.keys import HOLDS, SERVICES
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, gap, wish
+from tests.raftd.ha.agent.test_election import NODES, gap, move_request
 
 __all__ = ["make_world", "three"]
 
@@ -58,7 +58,7 @@ def test_an_expired_lease_is_not_recorded_as_a_broken_lock(three, reason, is_bro
 def test_leftover_processes_are_killed_before_the_lock_is_released(three):
     world = three()
     world["node1"].has_leftovers = world["node1"].disk_hangs = True
-    wish(world, "node3")
+    move_request(world, "node3")
     world.run(30)
     assert world.states()["node1"] == "cannot stop app.service"
     world["node1"].disk_hangs = False
@@ -108,7 +108,7 @@ def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hang
 def test_a_planned_stop_may_take_longer_than_the_ttl(three):
     world = three(FAST)
     world["node1"].stop_s = 20
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(23)
     assert (world.running(), world["node1"].result) == (["node2"], "success")
 
@@ -166,7 +166,7 @@ def test_a_frozen_service_is_killed_and_moves(three, status, why):
 def test_failures_do_not_count_during_the_grace_time(three):
     world = three(check=CHECK)
     world["node2"].check_status = 1
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(30)
     assert (world.running(), world.states()["node2"]) == (["node2"], Status.WAITS)
     world.run(12)
@@ -201,7 +201,7 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
     world.run(400)
     assert (world.running(), world["node1"].starts) == (["node1"], 2)
     world["node3"].lives_s = float("inf")
-    wish(world, "node3")
+    move_request(world, "node3")
     world.run(5)
     assert world.states()["node3"] == Status.RUNS
 

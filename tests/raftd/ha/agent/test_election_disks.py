@@ -2,15 +2,15 @@
 
 import pytest
 
-from raftd.ha.local.admission import judge
+from raftd.ha.local.admission import validate_set
 from raftd.ha.systemd.unit_set import discover, further_locks
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
-from tests.raftd.ha.agent.test_election import wish
+from tests.raftd.ha.agent.test_election import move_request
 from tests.raftd.ha.agent.test_election_care import three
 from tests.raftd.ha.agent.test_election_recovery import findings, status
-from tests.raftd.ha.local.test_elect_sets import APP, graph
+from tests.raftd.ha.local.test_sets import APP, graph
 
 __all__ = ["make_world", "three"]
 DISK = "raftd-disk@shop.service"
@@ -26,7 +26,7 @@ def test_a_disk_stays_in_the_set_although_another_unit_uses_it(other):
 
 def test_two_sets_cannot_share_a_disk():
     units = graph(*FACTS, "b.service pulls a.mount")
-    verdict = judge(units, APP, {"b.service": discover(units, "b.service")})
+    verdict = validate_set(units, APP, {"b.service": discover(units, "b.service")})
     assert f"both need {DISK}" in str(verdict.refusal)
 
 
@@ -45,7 +45,7 @@ def test_the_set_runs_only_on_a_current_copy(three, monkeypatch):
     world = three()
     states.update(node2="stale", node3="stale")
     world.run(3)
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(3)
     assert (world.running(), status(world, "node2")) == (["node1"], Status.CANNOT_START)
     states.update(node1="failed", node3="current")

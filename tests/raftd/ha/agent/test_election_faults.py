@@ -18,7 +18,7 @@ from raftd.workloads.services import Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
-from tests.raftd.ha.agent.test_election import NODES, wish
+from tests.raftd.ha.agent.test_election import NODES, move_request
 from tests.raftd.ha.agent.test_election_addresses import upgrade
 from tests.raftd.ha.agent.test_election_care import FAST, SLOW, USUAL, held, hold, resume, three
 
@@ -106,7 +106,7 @@ def test_planned_work_and_hanging_disks_never_interrupt_an_address(three, seed):
     if seed % 2:
         upgrade(world)
         world.least = 0
-        wish(world, "node2")
+        move_request(world, "node2")
         world.run(3)
         world.least = 1
     starts = [machine.starts for machine in world.machines.values()]
@@ -241,7 +241,7 @@ def _usual_faults(world, machine, chance, *, holds=True):
         machine.reload_elect,
         prefer,
         lambda: machine.end("signal"),
-        lambda: wish(world, machine.name),
+        lambda: move_request(world, machine.name),
         lambda: world.put(drain, "" if world.get(drain) is None else None),
         lambda: setattr(machine, "stop_s", chance.choice((0.1, 2, 30, 1000))),
         lambda: setattr(machine, "has_leftovers", machine.has_processes),
@@ -259,7 +259,7 @@ def _stalls(machine, chance):
 
 def _keeper_faults(machine, chance):
     def stop_keeper():
-        machine.watchdog.must_end = True
+        machine.watchdog.must_exit = True
 
     return [
         machine.watchdog.kill,

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from raftd.ha.agent.fitness import LONGEST_BACKOFF_S
+from raftd.ha.agent.eligibility import LONGEST_BACKOFF_S
 from raftd.ha.local import crashes
 from raftd.ha.local.settings import CrashLimit
 from raftd.workloads import services
@@ -16,7 +16,7 @@ from raftd.workloads.keys import DRAINED, place_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, wish
+from tests.raftd.ha.agent.test_election import NODES, move_request
 from tests.raftd.ha.agent.test_election_care import CHECK, hold, last_move, three
 from tests.raftd.ha.agent.test_election_faults import seeds
 from tests.raftd.ha.agent.test_election_reports import prefer
@@ -50,7 +50,7 @@ def break_host(world, node):
     """A start fails on the standby once. node1 runs the unit afterwards, and the host works."""
     prefer(world, "node1")
     world[node].lives_s = 0.05
-    wish(world, node)
+    move_request(world, node)
     world.run(5)
     world[node].lives_s = math.inf
     assert (world.running(), status(world, node)) == (["node1"], Status.BROKEN)
@@ -181,7 +181,7 @@ def test_a_link_that_returns_just_after_a_failed_start_leaves_no_host_broken(thr
     world.run(0.101)
     world["node2"].set_link(True)
     world.run(0.5)
-    assert not world["node2"].agent.fitness.is_broken
+    assert not world["node2"].agent.eligibility.is_broken
 
 
 def test_a_broken_host_is_tried_with_exponential_backoff_while_the_holder_crashes(three):

@@ -7,7 +7,7 @@ import random
 import pytest
 import trio
 
-from raftd.ha.agent.obstacles import Obstacles
+from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.local.settings import Settings
 from raftd.workloads import agents, preferences
 from raftd.workloads.keys import HOLDERS, PREFERENCES, REBOOT, SERVICES, report_of
@@ -16,7 +16,7 @@ from raftd.workloads.services import RETURNED, Move, decode
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS
-from tests.raftd.ha.agent.test_election import wish
+from tests.raftd.ha.agent.test_election import move_request
 from tests.raftd.ha.agent.test_election_care import SLOW, hold, last_move, resume, three
 from tests.raftd.ha.agent.test_election_faults import FENCED, seeds
 
@@ -42,7 +42,7 @@ def test_a_standby_that_cannot_start_says_so_until_it_is_repaired(three):
     world["node3"].settings = Settings(SLOW)
     world.run(4)
     world.drain("node1")
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(3)
     assert (world["node1"].starts, world.running()) == (1, ["node1"])
     assert report(world, "node2").obstacles == ("/usr/bin/app is missing",)
@@ -59,7 +59,7 @@ def test_a_holder_reports_what_does_not_run_and_what_could_not_start_again(three
     holder = world["node2"]
     holder.needs_address, holder.files.reloads = False, 2
     world.run(2)
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(3)
     grows_at, is_started_at = sorted(chance.sample(range(8), 2))
     for step in range(8):
@@ -82,7 +82,7 @@ def test_a_holder_reports_what_does_not_run_and_what_could_not_start_again(three
 def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(three, monkeypatch):
     world = three()
     failure = "has failed (/usr/bin/app is missing)"
-    monkeypatch.setattr(Obstacles, "failure", property(lambda it: failure * bool(it.in_files)))
+    monkeypatch.setattr(StartBlockers, "failure", property(lambda it: failure * bool(it.in_files)))
     for name in ("node3", "node2", "node1"):
         world[name].has_program = False
         world.run(4)
@@ -106,7 +106,7 @@ def test_each_phase_is_reported_and_a_crash_loop_is_one_restart(three):
     world.run(5.5)
     assert report(world, "node1").phase == agents.RUNNING
     first.stop_s, second.start_s = 3, 6
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(2)
     assert report(world, "node1").phase == agents.STOPPING
     world.run(4)
@@ -149,7 +149,7 @@ def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
 def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
     world = three(FENCED)
     for machine in world.machines.values():
-        machine.watchdog.must_end = True
+        machine.watchdog.must_exit = True
     world.run(12)
     assert (world.running(), report(world, "node2").fence) == ([], agents.FENCE_MISSING)
     world["node3"].watchdog.start()
@@ -159,7 +159,7 @@ def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
 
 def test_a_move_after_the_stop_of_a_keeper_is_no_failover(three):
     world = three(FENCED)
-    world["node1"].watchdog.must_end = True
+    world["node1"].watchdog.must_exit = True
     world.run(12)
     move = decode(Move(), world.get(f"{SERVICES}{UNIT}"))
     assert (move.before, move.node, move.is_failover) == ("node1", "node2", False)
@@ -178,7 +178,7 @@ def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
         "unfenced",
     )
     for node in ("node2", "node1"):
-        wish(world, node)
+        move_request(world, node)
         world.run(3)
         assert world.running() == [node], "a standby without the fence takes over, too"
     assert holder.files.fence == holder.until
@@ -208,7 +208,7 @@ def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
     world["node1"].end("signal")
     world.run(2)
     assert (world.running(), world["node2"].starts) == (["node3"], 0)
-    wish(world, "node2")
+    move_request(world, "node2")
     world.run(4)
     assert (world.running(), world["node3"].starts) == (["node2"], 1)
 
@@ -225,7 +225,7 @@ def test_a_better_host_does_not_interrupt_a_start(three):
 
 def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
     world = three()
-    wish(world, "node3")
+    move_request(world, "node3")
     world.run(3)
     for machine in world.machines.values():
         machine.power_off()

@@ -19,9 +19,9 @@ from raftd.client.leases import boot_time
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.margins import FENCE_S
 from raftd.ha.fence.device import TIMEOUT_S, Device
-from raftd.ha.fence.drivers import IPMI, Unfit, find, load
+from raftd.ha.fence.drivers import IPMI, UnusableWatchdog, find, load
+from raftd.ha.fence.feeder import GRACE_S, TURN_S, WatchdogFeeder
 from raftd.ha.fence.files import FenceFiles, WatchdogFiles
-from raftd.ha.fence.keeper import GRACE_S, TURN_S, WatchdogFeeder
 from tests.support.waiting import wait_until
 
 
@@ -45,21 +45,21 @@ def test_the_agent_kills_a_set_when_the_keeper_calls_it_late():
 
 def test_a_new_keeper_does_not_even_open_the_device_while_a_set_is_late(top, fifo):
     agent, device = FenceFiles("app.service", str(top)), Device("dog", str(top))
-    keeper = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: 100)
+    feeder = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: 100)
     agent.save_fence(107.9)
-    assert keeper.turn(must_end=True)
-    assert (device.path, keeper.late) == ("", {"app.service"})
+    assert feeder.turn(must_end=True)
+    assert (device.path, feeder.late) == ("", {"app.service"})
     agent.save_fence(110)
-    assert (keeper.turn(must_end=True), fifo.read()) == (True, b".")
+    assert (feeder.turn(must_end=True), fifo.read()) == (True, b".")
     agent.save_fence(None)
-    assert (keeper.turn(must_end=True), fifo.read()) == (False, b".V")
+    assert (feeder.turn(must_end=True), fifo.read()) == (False, b".V")
 
 
 @pytest.mark.parametrize("nowayout, words", [("1", "never be disarmed"), ("", "is not in /sys")])
 def test_an_unfit_device_is_refused_before_it_is_opened(top, nowayout, words):
     (top / "dev/dog").symlink_to(os.devnull)
     (top / "sys/dev/char/1:3/nowayout").write_text(nowayout)
-    with pytest.raises(Unfit, match=words):
+    with pytest.raises(UnusableWatchdog, match=words):
         Device("dog", str(top)).feed()
 
 
@@ -88,16 +88,16 @@ def driver(top, monkeypatch):
 def test_the_timeout_is_shortened_as_far_as_the_driver_allows(top, driver, least_s, shortest_s):
     driver.least_s = least_s
     agent = FenceFiles("app.service", str(top))
-    keeper = WatchdogFeeder(Device("dog", str(top)), WatchdogFiles(str(top)), lambda: 100)
+    feeder = WatchdogFeeder(Device("dog", str(top)), WatchdogFiles(str(top)), lambda: 100)
     for until, timeout_s in ((111, shortest_s), (112, 5), (111, shortest_s), (None, 5)):
         agent.save_fence(until)
-        keeper.turn(must_end=False)
+        feeder.turn(must_end=False)
         assert driver.timeout_s == timeout_s
 
 
 def test_a_driver_that_needs_a_long_timeout_is_refused(top, driver):
     driver.least_s = 30
-    with pytest.raises(Unfit, match="rejects a timeout of 5 s"):
+    with pytest.raises(UnusableWatchdog, match="rejects a timeout of 5 s"):
         Device("dog", str(top)).feed()
 
 
@@ -126,24 +126,24 @@ def test_an_unfit_ipmi_watchdog_is_refused_before_it_is_opened(top, path, text, 
 
     for name, value in {"nowayout": "N", "action": "power_cycle", "pretimeout": "0"}.items():
         write(f"sys/module/{IPMI}/parameters/{name}", value)
-    with pytest.raises(Unfit, match="found no BMC"):
+    with pytest.raises(UnusableWatchdog, match="found no BMC"):
         find(IPMI, str(top))
     write("dev/watchdog", "")
     assert find(IPMI, str(top)) == (f"{top}/dev/watchdog", True)
     write(path, text)
-    with pytest.raises(Unfit, match=words):
+    with pytest.raises(UnusableWatchdog, match=words):
         find(IPMI, str(top))
 
 
 @pytest.mark.system
 def test_a_missing_module_is_loaded_and_a_failure_is_explained(top):
     load("watchdog0", str(top))
-    with pytest.raises(Unfit, match="install the package kmod"):
+    with pytest.raises(UnusableWatchdog, match="install the package kmod"):
         load("softdog", str(top))
     (top / "sbin").mkdir()
     (top / "sbin/modprobe").write_text('#!/bin/sh\necho "no module $*" >&2; exit 1\n')
     (top / "sbin/modprobe").chmod(0o755)
-    with pytest.raises(Unfit, match=r"module softdog: no module softdog$") as raised:
+    with pytest.raises(UnusableWatchdog, match=r"module softdog: no module softdog$") as raised:
         load("softdog", str(top))
     assert raised.value.code == ExitCode.NOT_FOUND
     (top / "sys/module/softdog").mkdir(parents=True)
@@ -155,7 +155,7 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
     agent, note = FenceFiles("app.service", str(top)), top / "etc/raftd/elected/app.service.reset"
     program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
     command = [sys.executable, "-c", program]
-    with subprocess.Popen(command) as keeper:
+    with subprocess.Popen(command) as feeder:
         try:
             wait_until(agent.has_watchdog_daemon, "the keeper")
             assert subprocess.run(command, check=False).returncode == 6
@@ -163,17 +163,17 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
             wait_until(agent.reset_ms, "the note")
             agent.save_fence(boot_time() + 1000)
             wait_until(lambda: not note.exists(), "the end of the note")
-            keeper.terminate()
+            feeder.terminate()
             wait_until(agent.watchdog_daemon_is_stopping, "its word")
             assert b"V" not in fifo.read()
             agent.save_fence(None)
-            assert (keeper.wait(), fifo.read()[-1:], agent.has_watchdog_daemon()) == (
+            assert (feeder.wait(), fifo.read()[-1:], agent.has_watchdog_daemon()) == (
                 0,
                 b"V",
                 False,
             )
         finally:
-            keeper.kill()
+            feeder.kill()
 
 
 @pytest.mark.system
@@ -181,18 +181,18 @@ def test_a_freeze_is_not_taken_for_a_request_to_stop(top, fifo):
     program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
 
     def is_fed():
-        assert keeper.poll() is None, "the watchdog daemon has exited"
+        assert feeder.poll() is None, "the watchdog daemon has exited"
         return b"." in (fifo.read() or b"")
 
-    with subprocess.Popen([sys.executable, "-c", program]) as keeper:
+    with subprocess.Popen([sys.executable, "-c", program]) as feeder:
         try:
             for _ in range(3):
                 for _ in range(3):
                     wait_until(is_fed, "the watchdog is fed")
-                keeper.send_signal(signal.SIGSTOP)
+                feeder.send_signal(signal.SIGSTOP)
                 time.sleep(2 * TURN_S)
-                keeper.send_signal(signal.SIGCONT)
-            keeper.terminate()
-            assert keeper.wait() == 0
+                feeder.send_signal(signal.SIGCONT)
+            feeder.terminate()
+            assert feeder.wait() == 0
         finally:
-            keeper.kill()
+            feeder.kill()

@@ -12,7 +12,7 @@ import pytest
 
 from raftd.ha.base.margins import Margins
 from raftd.ha.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
-from raftd.ha.fence.keeper import TURN_S, WatchdogFeeder
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.test_election_care import three
 
@@ -45,15 +45,15 @@ class Host:
         self._timeout_s = TIMEOUT_S
 
     def run(self):
-        keeper = WatchdogFeeder(self, self, self._clock)
+        feeder = WatchdogFeeder(self, self, self._clock)
         try:
             while self.now < 3 * UNTIL:
                 if self.now >= self.killed_at:
                     self.killed_at = math.inf
                     self.feed(self._timeout_s)  # the kernel does that when it closes the file
                     self._sleep(self.chance.uniform(0.05, 0.7))
-                    keeper = WatchdogFeeder(self, self, self._clock)
-                keeper.turn(must_end=False)
+                    feeder = WatchdogFeeder(self, self, self._clock)
+                feeder.turn(must_end=False)
                 self._sleep(TURN_S if self.now < self.freezes_at else 3 * UNTIL)
         except Reset:
             return self.now
@@ -72,7 +72,7 @@ class Host:
     def deadlines(self):
         return {"app.service": UNTIL} if self.now < self.stops_at else {}
 
-    def say(self, word):
+    def publish_state(self, word):
         pass
 
     def feed(self, timeout_s=TIMEOUT_S):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftd.ha.base.exit_codes import ExitCode
 
 
-class CannotHave(Exception):
+class AddressError(Exception):
     """The address cannot be assigned. The program logs the message and exits with `code`."""
 
     def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:

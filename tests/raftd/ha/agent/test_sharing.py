@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftd.ha.agent.news import REQUESTS_S, News
+from raftd.ha.agent.shared_queries import REQUESTS_S, SharedQueries
 from raftd.ha.local import check
 from raftd.ha.local.files import Files
 from raftd.ha.local.turns import MOVE, MOVE_S, RELOAD, Turns
@@ -22,7 +22,7 @@ def test_one_agent_has_a_turn_and_a_slow_move_loses_it(tmp_path):
     first.expire(100 + MOVE_S)
     assert second.take(MOVE)
     for kind in (MOVE, RELOAD):
-        second.give_back(kind)
+        second.release(kind)
     assert Turns(tmp_path / "missing").take(MOVE), "work that cannot be paced is still done"
 
 
@@ -30,12 +30,12 @@ def test_the_successor_inherits_the_turn_to_reload(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "environ", {})
     earlier, other = Turns(tmp_path), Turns(tmp_path)
     earlier.take(RELOAD)
-    earlier.bequeath()
+    earlier.keep_across_exec()
     successor = Turns(tmp_path)
     assert not other.take(RELOAD)
-    successor.give_back(RELOAD)
+    successor.release(RELOAD)
     assert other.take(RELOAD)
-    other.give_back(RELOAD)
+    other.release(RELOAD)
 
 
 def test_fifty_agents_make_the_queries_of_one(tmp_path):
@@ -48,7 +48,7 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
 
     def agent(unit):
         queue = SimpleNamespace(unit=unit, keys=keys, own=lambda _: SimpleNamespace(node="node1"))
-        return News(queue, host, Files(unit, str(tmp_path)))
+        return SharedQueries(queue, host, Files(unit, str(tmp_path)))
 
     agents = [agent(f"app{number}.service") for number in range(50)]
 

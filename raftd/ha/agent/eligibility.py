@@ -1,4 +1,4 @@
-"""`Fitness`: the set's recent failures on this host, which decide whether the host is eligible.
+"""`Eligibility`: the set's recent failures on this host, which decide whether the host is eligible.
 
 After a failure, the host *rests*: it does not start the set for a time that doubles with each
 failure. If the set never came up, or fails repeatedly, the host is also marked as *broken*. Only a
@@ -24,7 +24,7 @@ GOOD_S = 300.0
 
 
 @dataclass
-class Fitness:
+class Eligibility:
     failure: str = ""
     """The description of the last failure. It becomes part of the host's status in the store."""
     count: int = 0
@@ -76,10 +76,10 @@ class Fitness:
         self.offers_at = now + min(backoff_s, LONGEST_BACKOFF_S)
 
 
-def encode(fitness: Fitness) -> str:
+def encode(eligibility: Eligibility) -> str:
     """Return the text in which an agent passes its fitness to its successor in a reload."""
-    return json.dumps(asdict(fitness))
+    return json.dumps(asdict(eligibility))
 
 
-def decode(text: str) -> Fitness:
-    return Fitness(**fields(asdict(Fitness()), text))
+def decode(text: str) -> Eligibility:
+    return Eligibility(**fields(asdict(Eligibility()), text))

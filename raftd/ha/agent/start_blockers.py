@@ -1,8 +1,8 @@
-"""`Obstacles`: finds out, without trying, why this host cannot start the set.
+"""`StartBlockers`: finds out, without trying, why this host cannot start the set.
 
-A host with obstacles is not an eligible standby. If the set runs nowhere, the host still tries to
+A host with blockers is not an eligible standby. If the set runs nowhere, the host still tries to
 start it, because the agent may be wrong about a program that a unit installs for itself. Only a
-`veto` forbids that attempt. The descriptions of obstacles are published in the store.
+`veto` forbids that attempt. The descriptions of blockers are published in the store.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from raftd.ha.local.systemctl import Systemctl, Wait
 from raftd.ha.systemd.unit import DISK, TRIGGERS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import Graph, side_triggers
 
-LOOK_S = 2.0
+POLL_S = 2.0
 MEMBERS_S = 60.0
 """How often the members' addresses are read, if the set has a floating one."""
 RESOLVE_S = 2.0
@@ -45,8 +45,8 @@ _DRBD = ("dev-drbd", "drbd@", "drbd-promote@")
 _VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
 
 
-class Obstacles:
-    """`found` has a description of each obstacle, as of the last `look`."""
+class StartBlockers:
+    """`found` has a description of each blocker, as of the last `poll`."""
 
     def __init__(self, runner: Runner, queue: Queue, host: Host, files: Files) -> None:
         self._runner = runner
@@ -63,7 +63,7 @@ class Obstacles:
         self._members: dict[str, str] | None = None
         """The name of the cluster member that has each IP address. None until the node responds."""
         self._resolved: dict[str, list[str]] = {}
-        self._look_at = self._members_at = 0.0
+        self._poll_at = self._members_at = 0.0
         self._missing: list[str] = []
         self._addresses: list[str] = []
         """The units of the addresses whose links are watched."""
@@ -74,19 +74,19 @@ class Obstacles:
         self.forget()
 
     def forget(self) -> None:
-        """Clear the obstacles, because the set is running."""
+        """Clear the blockers, because the set is running."""
         self.found: tuple[str, ...] = ()
         self.links: tuple[str, ...] = ()
         """The part of `found` that is about the network interfaces of the addresses."""
         self.veto = ""
-        """The first obstacle that forbids even an attempt to start the set, or an empty string."""
+        """The first blocker that forbids even an attempt to start the set, or an empty string."""
         self.refusal: Failure | None = None
         """The veto as an error, if only a change of the configuration can remove it."""
 
-    def look(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
+    def poll(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
         """Update `found`. A host that `hurries` has the lock, so it requests the members' addresses
         only if it has never read them."""
-        self.look_at_files(wait)
+        self.check_files(wait)
         ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
         if ips and (self._members is None or (not hurries and self._host.now() > self._members_at)):
             self._read_members(wait)
@@ -101,10 +101,10 @@ class Obstacles:
         self.veto = next(iter(vetoes), "")
         advice = "a floating address must be one that no host has"
         self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None
-        self.links = self.look_at_links()
+        self.links = self.check_links()
         self.found = (*vetoes, *self.in_files, *self.links)
 
-    def look_at_links(self) -> tuple[str, ...]:
+    def check_links(self) -> tuple[str, ...]:
         """Return why this host cannot have each address of the set at the moment."""
         return tuple(filter(None, map(self._host.link_problem, self._addresses)))
 
@@ -117,11 +117,11 @@ class Obstacles:
         disks = [unit for name, unit in self._runner.units.items() if name.startswith(DISK)]
         is_refused = any(each.state == "failed" for each in disks)
         is_stale = any(state != "current" for state, _ in self._copies())
-        return is_refused or is_stale or bool(self.look_at_links())
+        return is_refused or is_stale or bool(self.check_links())
 
     @property
     def in_files(self) -> tuple[str, ...]:
-        """The obstacles that `look_at_files` has found. A holder only reports them."""
+        """The blockers that `check_files` has found. A holder only reports them."""
         return (*self._unloadable, *(f"{each} is missing" for each in self._missing))
 
     @property
@@ -135,11 +135,11 @@ class Obstacles:
         lacking = [each for each in self._missing if failed.intersection(self._programs[each])]
         return f"has failed ({lacking[0]} is missing)" if lacking else ""
 
-    def look_at_files(self, wait: Wait) -> None:
+    def check_files(self, wait: Wait) -> None:
         if self._generation != self._runner.generation:
             self._read_units(wait)
-        if self._host.now() >= self._look_at:
-            self._look_at = self._host.now() + LOOK_S
+        if self._host.now() >= self._poll_at:
+            self._poll_at = self._host.now() + POLL_S
             programs = sorted(self._programs)
             self._missing = [each for each in programs if self._files.lacks(each, self._elsewhere)]
             # A mount by label or UUID reveals its device only while it is mounted.
@@ -167,7 +167,7 @@ class Obstacles:
         mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
         self._elsewhere = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
         own = [name for name in services if name in runner.units]
-        runner.foreign.read(runner.members, {name: self._commands_in(shown[name]) for name in own})
+        runner.external.read(runner.members, {name: self._commands_in(shown[name]) for name in own})
         self._unloadable = [
             unloadable(name, load) for name, load in loads.items() if load != "loaded"
         ]
@@ -175,13 +175,13 @@ class Obstacles:
         self._plain_mounts = [each for each in plain if each.endswith(".mount")]
         self.foreign_disks = {n for n in plain if any(e.startswith(_DRBD) for e in graph[n].pulls)}
         self._addresses = _unprepared_addresses(graph, started)
-        self._programs, self._generation, self._look_at = programs, generation, 0.0
+        self._programs, self._generation, self._poll_at = programs, generation, 0.0
 
     def _show_commands(self, service: str, wait: Wait) -> str:
         """Return a service's commands as `systemctl show` prints them. Each service needs its own
         call, because a command line can look like the end of a unit's output."""
         names = ",".join(("ExecStartPre", "ExecStart", *_OTHER_FILES))
-        return Systemctl(self._host).do(wait, "show", f"--property={names}", "--", service)
+        return Systemctl(self._host).run(wait, "show", f"--property={names}", "--", service)
 
     def _commands_in(self, shown: str) -> list[str]:
         """Return a service's command lines, and the text of those that are local scripts. Reading
@@ -212,7 +212,7 @@ class Obstacles:
         if names := [each for each in hosts if not found[each]]:
             command, end = self._host.fork(lambda: _look_up(names)), self._host.now() + RESOLVE_S
             try:
-                while not command.has_ended() and self._host.now() < end:
+                while not command.has_exited() and self._host.now() < end:
                     wait()
             finally:
                 lines = command.close().splitlines()

@@ -1,4 +1,4 @@
-"""`Answer`: the pending result that a call on the cluster returns immediately."""
+"""`PendingResult`: the pending result that a call on the cluster returns immediately."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftd.scheduler.future import Future
 T = TypeVar("T")
 
 
-class Answer(msgspec.Struct, Generic[T], frozen=True, eq=False):
+class PendingResult(msgspec.Struct, Generic[T], frozen=True, eq=False):
     """The pending result of a call. Awaiting it returns the value or raises the call's error.
 
     A server with thousands of calls uses `future` and `decode` instead, which need no task.

@@ -1,4 +1,4 @@
-"""`Recovering`: how a standby on which the set has failed becomes eligible again.
+"""`StandbyRecovery`: how a standby on which the set has failed becomes eligible again.
 
 It offers itself while the holder is unhealthy. It forgets its failures when an administrator runs
 `raftctl units reset-failed`, which overwrites the host's entry in the queue. Both change only
@@ -10,45 +10,45 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftd.errors import CallFailed
-from raftd.ha.agent.agent import LOOK_S, Agent
-from raftd.ha.agent.fitness import Fitness
+from raftd.ha.agent.agent import POLL_S, Agent
+from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.queue import QueuePlace
 from raftd.workloads import agents, keys
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 
-class Recovering:
-    """Call `look` regularly while the host waits. It costs nothing unless the set has failed."""
+class StandbyRecovery:
+    """Call `poll` regularly while the host waits. It costs nothing unless the set has failed."""
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
-        self._look_at = 0.0
+        self._poll_at = 0.0
 
-    def look(self, place: QueuePlace) -> None:
+    def poll(self, place: QueuePlace) -> None:
         agent, now = self._agent, self._agent.host.now()
-        if not agent.fitness.has_failed(now) or now < self._look_at:
+        if not agent.eligibility.has_failed(now) or now < self._poll_at:
             return
-        self._look_at = now + LOOK_S
+        self._poll_at = now + POLL_S
         with suppress(CallFailed):
             queue = agent.queue.candidates()
             # A stale read may lack this agent's own last write, so the reset is confirmed.
             if _was_reset(place, queue) and _was_reset(place, agent.queue.candidates(stale=False)):
                 agent.host.log("an administrator reset the failure state of this host")
-                agent.fitness, place.state = Fitness(), Status.WAITS
-            elif queue and agent.fitness.is_broken and now >= agent.fitness.offers_at:
+                agent.eligibility, place.state = Eligibility(), Status.WAITS
+            elif queue and agent.eligibility.is_broken and now >= agent.eligibility.offers_at:
                 self._follow(queue[0])
 
     def _follow(self, holder: Candidate) -> None:
         """Offer this host while the holder is unhealthy. During a move, the offer does not change,
         so that it lasts until the start."""
-        agent, fitness = self._agent, self._agent.fitness
+        agent, eligibility = self._agent, self._agent.eligibility
         if holder.status is Status.AILING or self._reports_failure(holder):
-            if not fitness.is_offered:
+            if not eligibility.is_offered:
                 agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
-            fitness.is_offered = True
+            eligibility.is_offered = True
         elif holder.status is Status.RUNS or holder.status.is_held:
-            fitness.is_offered = False
+            eligibility.is_offered = False
 
     def _reports_failure(self, holder: Candidate) -> bool:
         item = self._agent.queue.get(keys.report_of(self._agent.name, holder.lease))

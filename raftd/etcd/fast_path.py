@@ -1,4 +1,4 @@
-"""`ShortPath`: a fast path for the three most common requests, get, put and compare-and-put.
+"""`FastPath`: a fast path for the three most common requests, get, put and compare-and-put.
 
 kv.py offers it each request first, and falls back to the general (long) path if it declines. Both
 paths produce byte-for-byte identical responses. `Call` has already admitted the request, and
@@ -33,7 +33,7 @@ _TICK = 0.01
 _Gets = list[tuple[Call, bytes]]
 
 
-class ShortPath:
+class FastPath:
     """The fast path. `get`, `put` and `txn` return False, without side effects, to decline."""
 
     def __init__(self, port: Port, long_get: Callable[[Call, Select], None]) -> None:

@@ -1,18 +1,18 @@
 """Adds a floating address to an interface, keeps it there, and announces it.
 
 Call `turn` at the start, whenever something may have changed, and at the time that it returns.
-The keeper removes the address at the lease's deadline. It adds the address again if the deadline
-advances, which happens if the agent was only delayed and this host still has the lock.
+The maintainer removes the address at the lease's deadline. It adds the address again if the
+deadline advances, which happens if the agent was only delayed and this host still has the lock.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
 from raftd.ha.address.kernel import Kernel, Link
 from raftd.ha.address.neighbours import Neighbours
-from raftd.ha.address.problem import CannotHave
 
 GAPS_S = (0.2, 0.8, 1, 3, 5, 20)
 """The intervals between announcements. The first ones are short, because packets can be lost. The
@@ -25,8 +25,8 @@ RIVAL_S = 25
 PATIENCE_S = 5
 """How long the interface may be down, for example while the network is restarted."""
 MOST_REMOVALS = 10
-"""The keeper gives up if the address is removed more often than this in quick succession."""
-LOOK_S = 0.5
+"""The maintainer gives up if the address is removed more often than this in quick succession."""
+POLL_S = 0.5
 """How often the deadline is read. A deadline can appear or move closer, and a timeout does not
 count the time during which the host is suspended."""
 WITHDRAWN_S = 0.05
@@ -68,11 +68,11 @@ class AddressMaintainer:
         """Do any work that is due, and return the time of the next turn.
 
         `has_news` is False if neither the kernel nor a neighbor has reported anything. Raises
-        CannotHave and OSError."""
+        AddressError and OSError."""
         if has_news or now >= self._due:
             self._due = self._keep(now)
         if (left_s := self._time_left()) > 0:
-            return min(self._due, now + min(left_s, LOOK_S))
+            return min(self._due, now + min(left_s, POLL_S))
         if not self._is_withdrawn:
             self._kernel.withdraw(self._ip, self._place.interface)
             self._is_withdrawn, self.is_added, self._due = True, False, now
@@ -104,7 +104,7 @@ class AddressMaintainer:
             self._patience_ends = now + PATIENCE_S
         if now >= self._patience_ends:
             name = link.name if link else "the interface"
-            raise CannotHave(f"cannot assign {self._ip}: {name} is down")
+            raise AddressError(f"cannot assign {self._ip}: {name} is down")
         return self._patience_ends
 
     def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
@@ -127,11 +127,11 @@ class AddressMaintainer:
         try:
             is_missing = self._kernel.add(*self._place)
         except OSError as error:
-            raise CannotHave(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
+            raise AddressError(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
         if is_missing and self.is_added:
             self._removals += 1
             if self._removals > MOST_REMOVALS:
-                raise CannotHave(f"another program keeps removing {self._ip} from {link.name}")
+                raise AddressError(f"another program keeps removing {self._ip} from {link.name}")
             self._warn(f"{self._ip} was removed from {link.name}, and has been added again")
         if self._is_withdrawn:
             self._warn(f"restored {self._ip}: this host still holds the lock")

@@ -1,6 +1,6 @@
 """The watchdog daemon's logic: feed the watchdog only while every fenced set has time left.
 
-`WatchdogFeeder.turn` must be called frequently. "The keeper" below is the watchdog daemon.
+`WatchdogFeeder.turn` must be called frequently.
 
 Another host can get a set's lock at `until`. If the set has not stopped, this host must be reset
 before `until`, but not more than GRACE_S before it: agents of all releases count on that time.
@@ -9,19 +9,19 @@ A device resets the host between one and two timeouts after its last feed. Most 
 Intel's iTCO needs one or two, depending on the firmware, and its driver cannot tell which.
 
     seconds before `until`
-    12        the keeper shortens the timeout from 5 s to 3 s
+    12        the daemon shortens the timeout from 5 s to 3 s
     10        the agent kills the set
-    8         the keeper stops feeding (at 9 or 10 if the device accepts only 4 s or 5 s)
+    8         the daemon stops feeding (at 9 or 10 if the device accepts only 4 s or 5 s)
     5 to 2    the device resets the host
-    1         the keeper resets the host itself, as a last resort
+    1         the daemon resets the host itself, as a last resort
 
-The keeper may be delayed between reading the clock and feeding. The timer is running, so the feed
+The daemon may be delayed between reading the clock and feeding. The timer is running, so the feed
 comes before the timer expires, or never. With a device that needs one timeout, the reset therefore
-comes before `until`, however slow the keeper is. With a device that needs two, a delayed feed can
-last beyond `until`. The feed that the kernel adds when a keeper is killed can also last that long.
-In both cases a keeper runs afterwards, and resets the host itself.
+comes before `until`, however slow the daemon is. With a device that needs two, a delayed feed can
+last beyond `until`. The feed that the kernel adds when a daemon is killed can also last that long.
+In both cases a daemon runs afterwards, and resets the host itself.
 
-Any number of agents and keepers can be killed and replaced.
+Any number of agents and daemons can be killed and replaced.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ TURN_S = 0.25
 GRACE_S = 5
 """A set causes no reset if it stops at least this long, plus one turn, before `until`."""
 _FULL_TIMEOUT_S = 2 * TIMEOUT_S + 2
-"""With less time left, the keeper uses the device's shortest timeout."""
+"""With less time left, the daemon uses the device's shortest timeout."""
 _LAST_RESORT_S = 1
 """With less time left, the device has failed to reset the host."""
 
@@ -54,10 +54,10 @@ class WatchdogFeeder:
     def turn(self, *, must_end: bool) -> bool:
         """Check the deadlines, and feed the watchdog if that is safe.
 
-        Return False after disarming the watchdog, which happens if `must_end` is set and no fenced
-        set is left. Raises Unfit, OSError, ValueError."""
+        Return False after disarming the watchdog, which happens if `must_exit` is set and no fenced
+        set is left. Raises UnusableWatchdog, OSError, ValueError."""
         if must_end:  # first, so that no agent begins to fence after the files were read
-            self._say(STOPPING)
+            self._publish_state(STOPPING)
         deadlines = self._files.deadlines()
         now = self._now()
         left_s = min(deadlines.values(), default=math.inf) - now
@@ -72,13 +72,13 @@ class WatchdogFeeder:
         if self.late:
             return True
         if not must_end:
-            self._say(READY)
+            self._publish_state(READY)
         elif not deadlines:
             self._device.disarm()
             return False
         return True
 
-    def _say(self, word: bytes) -> None:
+    def _publish_state(self, word: bytes) -> None:
         if word != self.said:
-            self._files.say(word)
+            self._files.publish_state(word)
             self.said = word

@@ -1,4 +1,4 @@
-"""`Foreign`: tracks workloads, such as containers, that run outside the set's services.
+"""`ExternalWorkloads`: tracks workloads, such as containers, that run outside the set's services.
 
 A container belongs to its engine, not to the service that runs `docker run`. It is protected if it
 runs in a slice of the set, which the agent kills like a service. Otherwise, only the service's
@@ -15,13 +15,13 @@ from raftd.ha.base.text import clean
 from raftd.ha.local.clients import Client, clients_in
 from raftd.ha.local.host import Command, Host
 from raftd.ha.systemd.unit import Unit
-from raftd.ha.systemd.unit_set import SetUnit, foreign_slices
+from raftd.ha.systemd.unit_set import SetUnit, external_slices
 
-FIRST_LOOK_S = 10.0
+FIRST_POLL_S = 10.0
 """The holder inspects the containers this long after a start, and then at growing intervals."""
 RECHECK_S = 30.0
 """The longest interval while a problem persists. It is also the timeout of an inspection."""
-RARE_LOOK_S = 600.0
+RARE_POLL_S = 600.0
 _FIELDS = (
     *(".Name", ".State.Running", ".HostConfig.CgroupParent", ".HostConfig.RestartPolicy.Name"),
     'index .Config.Labels "com.docker.compose.project"',
@@ -30,13 +30,13 @@ _INSPECT = 'docker ps --all --quiet | xargs -r docker inspect --format "$0" >&2'
 _NO_RESTART = {"", "no", "never"}
 
 
-class Foreign:
+class ExternalWorkloads:
     """Reports unprotected workloads, and decides which stop commands survive a kill."""
 
     def __init__(self, name: str, host: Host) -> None:
         self._name = name
         self._host = host
-        self.spared = host.recall_spared(name)
+        self.spared = host.load_spared(name)
         """The services whose stop commands survive the kill. The value is True if the service had
         no processes when its stop began. The next agent process inherits this."""
         self._clients: dict[str, list[Client]] | None = None
@@ -47,7 +47,7 @@ class Foreign:
         """The problems that the last inspection found in the running workload."""
         self._since = ""
         """When the elected unit was started. Empty unless the set runs here."""
-        self._look_at = self._interval_s = 0.0
+        self._poll_at = self._interval_s = 0.0
         self._inspection: Command | None = None
 
     def read(self, members: Sequence[SetUnit], commands: Mapping[str, Sequence[str]]) -> None:
@@ -57,7 +57,7 @@ class Foreign:
             for each in members
         }
         self._clients = {name: clients for name, clients in found.items() if clients}
-        self._slices = {each.name: each.group for each in foreign_slices(members)}
+        self._slices = {each.name: each.group for each in external_slices(members)}
         self._spare(self._without_processes())
 
     # ---- reporting
@@ -83,7 +83,7 @@ class Foreign:
             return f"without --cgroup-parent={min(self._slices)}"
         return ""
 
-    def look(self, since: str) -> None:
+    def poll(self, since: str) -> None:
         """Examine the running workload, if that is due. This never waits. `since` is the start
         time of the elected unit, or empty unless the set runs here."""
         if not (self._clients and self._slices):
@@ -92,21 +92,21 @@ class Foreign:
         if since != self._since:
             self._end_inspection()
             self._since, self._observed = since, []
-            self._look_at, self._interval_s = now + FIRST_LOOK_S, FIRST_LOOK_S
-        if not since or now < self._look_at:
+            self._poll_at, self._interval_s = now + FIRST_POLL_S, FIRST_POLL_S
+        if not since or now < self._poll_at:
             return
         clients = [each for some in (self._clients or {}).values() for each in some]
         if self._inspection is None and any(each.program.startswith("docker") for each in clients):
             self._inspection = self._host.fork(_inspect)
         inspection = self._inspection
-        if inspection is None or inspection.has_ended() or now >= self._look_at + RECHECK_S:
+        if inspection is None or inspection.has_exited() or now >= self._poll_at + RECHECK_S:
             self._observed = [*containers(self._end_inspection(), self._slices)]
             if self._lacks_evidence(clients):
                 self._observed.append(f"nothing runs in {' or '.join(self._slices)}")
             self._interval_s = min(
-                2 * self._interval_s, RECHECK_S if self._observed else RARE_LOOK_S
+                2 * self._interval_s, RECHECK_S if self._observed else RARE_POLL_S
             )
-            self._look_at = now + self._interval_s
+            self._poll_at = now + self._interval_s
             self._spare(self._without_processes())
 
     def _end_inspection(self) -> str:
@@ -153,7 +153,7 @@ class Foreign:
                     spared[name] = name in empty
         if spared != self.spared:
             self.spared = spared
-            self._host.remember_spared(self._name, spared)
+            self._host.save_spared(self._name, spared)
 
 
 def _restart_policy(client: Client) -> str:

@@ -7,12 +7,12 @@ from ipaddress import ip_address
 
 import pytest
 
+from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
-from raftd.ha.address.keeper import GAPS_S, LOOK_S, MOST_REMOVALS, PATIENCE_S, AddressMaintainer
 from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
+from raftd.ha.address.maintainer import GAPS_S, MOST_REMOVALS, PATIENCE_S, POLL_S, AddressMaintainer
 from raftd.ha.address.name import Address
 from raftd.ha.address.neighbours import Neighbours
-from raftd.ha.address.problem import CannotHave
 
 PLACE = Place(ip_address("192.0.2.10"), 2, 32)
 OWN, OTHER = bytes.fromhex("020000000001"), bytes.fromhex("020000000002")
@@ -35,7 +35,7 @@ class Host(Kernel, Neighbours):
         self.deadline = math.inf
         self.stalls_in = ""
         """The call that takes until after the deadline."""
-        self.keeper = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
+        self.maintainer = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
         self.due = self.now
 
     def run(self, seconds: float) -> None:
@@ -50,7 +50,7 @@ class Host(Kernel, Neighbours):
     def turn(self, *, has_news: bool = True) -> None:
         """Something has happened."""
         began = self.now
-        self.due = self.keeper.turn(began, has_news=has_news)
+        self.due = self.maintainer.turn(began, has_news=has_news)
         assert self.due > began
 
     def time_left(self) -> float:
@@ -126,7 +126,7 @@ def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) 
         host.has_address = False
         host.turn()
     host.has_address = False
-    with pytest.raises(CannotHave, match="keeps removing"):
+    with pytest.raises(AddressError, match="keeps removing"):
         host.turn()
 
 
@@ -150,14 +150,14 @@ def test_an_interface_may_be_down_for_a_moment(host: Host, state: Link | None) -
     assert host.announced == [60 + PATIENCE_S - 1], "neighbours may have forgotten it"
     host.state = state
     host.turn()
-    with pytest.raises(CannotHave, match=r"cannot assign .* is down"):
+    with pytest.raises(AddressError, match=r"cannot assign .* is down"):
         host.run(PATIENCE_S)
 
 
 def test_an_interface_that_is_down_at_the_start_is_an_error_at_once() -> None:
     host = Host()
     host.state = DOWN
-    with pytest.raises(CannotHave, match="eth0 is down"):
+    with pytest.raises(AddressError, match="eth0 is down"):
         host.turn()
     assert not host.has_address
 
@@ -165,7 +165,7 @@ def test_an_interface_that_is_down_at_the_start_is_an_error_at_once() -> None:
 def test_an_interface_that_refuses_the_address_is_an_error() -> None:
     host = Host()
     host.refuses = PermissionError(13, "Permission denied")
-    with pytest.raises(CannotHave, match="Permission denied"):
+    with pytest.raises(AddressError, match="Permission denied"):
         host.turn()
 
 
@@ -206,9 +206,9 @@ def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Ho
         host.claims = {OTHER, OWN}
         host.turn()
         host.run(GAPS_S[-1])
-        assert [*host.keeper.rivals] == [OTHER]
+        assert [*host.maintainer.rivals] == [OTHER]
     host.run(6)
-    assert not host.keeper.rivals
+    assert not host.maintainer.rivals
 
 
 # ---- the lease's deadline
@@ -253,5 +253,5 @@ def test_an_idle_keeper_only_reads_the_deadline(host: Host) -> None:
     host.deadline = host.now  # as after a suspend
     host.stalls_in = ""
     assert host.has_address
-    host.run(LOOK_S)
+    host.run(POLL_S)
     assert not host.has_address

@@ -1,4 +1,5 @@
-"""`News`: two queries whose results the agents of one host share, so that idle agents cost little.
+"""`SharedQueries`: two queries whose results the agents of one host share, so that idle agents cost
+little.
 
 The agent that finds a result outdated repeats the query, and saves the result in a file for the
 others. A result is only a hint. It tells an agent when to ask the node or systemd itself.
@@ -22,7 +23,7 @@ UNITS_S = 4.5
 _LIST_UNITS = ("list-units", "--all", "--full", "--plain", "--no-legend")
 
 
-class News:
+class SharedQueries:
     def __init__(self, queue: Queue, host: Host, files: Files) -> None:
         self._queue = queue
         self._host = host
@@ -50,7 +51,7 @@ class News:
         """Return whether the state or job of one of the units has changed since the last call."""
 
         def query() -> str:
-            lines = Systemctl(self._host).do(wait, *_LIST_UNITS).splitlines()
+            lines = Systemctl(self._host).run(wait, *_LIST_UNITS).splitlines()
             return "\n".join(" ".join(line.split()[:5]) for line in lines)
 
         listed = f"\n{self._shared('host.units', UNITS_S, query)}"
@@ -60,8 +61,8 @@ class News:
 
     def _shared(self, name: str, age_s: float, query: Callable[[], str]) -> str:
         now = self._host.now()
-        stamp, _, text = self._files.news(name).partition("\n")
+        stamp, _, text = self._files.shared_result(name).partition("\n")
         if not (stamp.isdecimal() and 0 <= now - int(stamp) / 1000 < age_s):
             text = query()
-            self._files.save_news(name, f"{int(now * 1000)}\n{text}")
+            self._files.save_shared_result(name, f"{int(now * 1000)}\n{text}")
         return text

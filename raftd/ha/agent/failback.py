@@ -1,4 +1,4 @@
-"""`Returning`: failback. A preferred standby requests the set after being eligible long enough."""
+"""`Failback`: failback. A preferred standby requests the set after being eligible long enough."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from raftd.ha.local.host import Host
 from raftd.workloads import keys, preferences
 from raftd.workloads.status import Status
 
-LOOK_S = 2.0
+POLL_S = 2.0
 
 
-class Returning:
-    """Requests failback for one place in the queue. Call `look` regularly while the host waits."""
+class Failback:
+    """Requests failback for one place in the queue. Call `poll` regularly while the host waits."""
 
     def __init__(self, queue: Queue, host: Host) -> None:
         self._queue = queue
         self._host = host
-        self._fit_since = self._look_at = host.now()
+        self._fit_since = self._poll_at = host.now()
         """`_fit_since` restarts whenever the host is not eligible or is drained."""
 
-    def look(self, place: QueuePlace, *, is_broken: bool) -> None:
+    def poll(self, place: QueuePlace, *, is_broken: bool) -> None:
         """Request the set if failback is due. A broken host never does, even while it offers itself
         to an unhealthy holder."""
         now = self._host.now()
         if is_broken or place.status is not Status.WAITS:
             self._fit_since = now
-        elif now >= self._look_at:
-            self._look_at = now + LOOK_S
+        elif now >= self._poll_at:
+            self._poll_at = now + POLL_S
             with suppress(CallFailed):
                 self._ask_if_due(place, now)
 
@@ -49,8 +49,8 @@ class Returning:
             fit_ms=(now - self._fit_since) * 1000,
             is_rebooting=queue.get(keys.REBOOT) is not None,
         ):
-            wish, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
+            move_request, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
             # An administrator may just have moved the set, which suspends failback.
             same = Compare(preferred, value=preferences.encode(preference))
-            only_if = [Compare(wish, absent=True), same]
-            queue.write(Put(wish, node, lease=place.lease), only_if=only_if)
+            only_if = [Compare(move_request, absent=True), same]
+            queue.write(Put(move_request, node, lease=place.lease), only_if=only_if)

@@ -1,4 +1,4 @@
-"""`Holding`: the agent's side of maintenance mode (`raftctl units hold` and `resume`).
+"""`MaintenanceMode`: the agent's side of maintenance mode (`raftctl units hold` and `resume`).
 
 A hold is a lease with a TTL of ten years. It has a key in the queue of each lock of the set, next
 to the agent's own key. The locks therefore stay taken when the agent's session expires, even for
@@ -30,7 +30,7 @@ from raftd.workloads.status import Status
 TTL_S = 3650 * 86_400
 
 
-class Holding:
+class MaintenanceMode:
     """Advances a hold through its steps. Call `follow` regularly."""
 
     def __init__(self, queue: Queue, tenure: Tenure) -> None:

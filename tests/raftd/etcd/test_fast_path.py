@@ -1,6 +1,6 @@
-"""The short path answers like the long one, and keeps the same limits.
+"""The fast path answers like the long one, and keeps the same limits.
 
-Each write takes the short path first. The long path then must propose the same bytes, and gets the
+Each write takes the fast path first. The long path then must propose the same bytes, and gets the
 same result. tests/raftd/state_machine/kv/test_short_paths.py shows that these give equal hashes.
 """
 
@@ -13,10 +13,10 @@ import pytest
 
 from raftd.api.base.access import Caller
 from raftd.api.base.rights import Rights
-from raftd.etcd import callers, short
+from raftd.etcd import callers, fast_path
+from raftd.etcd.fast_path import FastPath
 from raftd.etcd.messages import pb
 from raftd.etcd.operations import assign_of
-from raftd.etcd.short import ShortPath
 from raftd.http.connection import UNSENT_BYTES
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv import reading, transacting
@@ -90,9 +90,9 @@ def general_put(_, call, request):
 @contextmanager
 def long_path():
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr(ShortPath, "get", lambda *_: False)
-        patches.setattr(ShortPath, "txn", lambda *_: False)
-        patches.setattr(ShortPath, "put", general_put)
+        patches.setattr(FastPath, "get", lambda *_: False)
+        patches.setattr(FastPath, "txn", lambda *_: False)
+        patches.setattr(FastPath, "put", general_put)
         patches.setattr(transacting, "is_compare_and_put", lambda _: False)
         yield patches
 
@@ -130,7 +130,7 @@ async def write_both_ways(port, method, request):
 
 
 def counting(taken, name):
-    method = getattr(ShortPath, name)
+    method = getattr(FastPath, name)
 
     def counted(*arguments):
         taken[name] += (is_taken := method(*arguments))
@@ -145,7 +145,7 @@ def counting(taken, name):
 async def test_answers_and_commands_are_equal(autojump_clock, port, monkeypatch, seed, steps):
     dice, taken, revisions = random.Random(seed), Counter(), {}
     for name in ("get", "put", "txn"):
-        monkeypatch.setattr(ShortPath, name, counting(taken, name))
+        monkeypatch.setattr(FastPath, name, counting(taken, name))
     monkeypatch.setattr(reading, "MAX_ANSWER_BYTES", 4000)
     await port.call("LeaseGrant", ID=7, TTL=60)  # the age of a longer one would enter the log
     await port.wait(2)
@@ -175,7 +175,7 @@ async def test_each_get_keeps_its_own_deadline(autojump_clock, port):
 
 
 async def test_gets_that_are_reset_count_until_they_end(autojump_clock, port, monkeypatch):
-    monkeypatch.setattr(short, "MAX_GETS", 3)
+    monkeypatch.setattr(fast_path, "MAX_GETS", 3)
     port.isolate()
     gets = [await port.begin("Range", {"key": b"a"}) for _ in range(5)]
     assert len(port.host.node.reads.waiting) >= 5
@@ -183,9 +183,9 @@ async def test_gets_that_are_reset_count_until_they_end(autojump_clock, port, mo
     for each in gets:
         each.cancel()
     await port.wait()
-    assert (port.port.short._gets, port.server.used) == (3, used)
+    assert (port.port.fast_path._gets, port.server.used) == (3, used)
     await port.wait(8)
-    assert (port.port.short._gets, port.server.used) == (0, 0)
+    assert (port.port.fast_path._gets, port.server.used) == (0, 0)
 
 
 async def test_values_are_not_read_for_a_client_without_room(autojump_clock, port):
@@ -220,7 +220,7 @@ async def test_a_waiting_get_ends_with_its_token(autojump_clock, tmp_path):
         assert (await door.begin("Range", {"key": b"/other"}, headers=token)).status[0] == 7
         door.isolate()
         get = await door.begin("Range", {"key": b"/app/k"}, headers=token)
-        assert door.port.short._gets == 1
+        assert door.port.fast_path._gets == 1
         door.port.admission._use_list({}, {}, is_current=True)
         await door.wait()
         assert get.status == (14, callers._CHANGED.text)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftd.ha.base.margins import Margins
-from raftd.ha.local.admission import judge
-from raftd.ha.local.files import Files, Memory
+from raftd.ha.local.admission import validate_set
+from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.systemd.unit import Unit, read
 from raftd.ha.systemd.unit_set import (
     Graph,
@@ -90,7 +90,7 @@ def test_an_address_has_the_same_lock_with_and_without_its_interface():
 def test_two_names_of_one_address_share_a_lock_and_are_refused_on_one_host(one, other, are_same):
     one, other = (f"raftd-address@{each}.service" for each in (one, other))
     assert bool(lock_names(one) & lock_names(other)) == are_same
-    verdict = judge(graph(), one, {other: [SetUnit(other, "elected")]})
+    verdict = validate_set(graph(), one, {other: [SetUnit(other, "elected")]})
     assert ("are the same address" in str(verdict.refusal)) == are_same
 
 
@@ -102,27 +102,27 @@ def test_a_set_is_compared_with_other_hosts_by_the_names_that_earlier_releases_r
 @pytest.mark.parametrize("other, strays", [("active", []), ("inactive", [IP_ETH1])])
 def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, strays):
     others = {"b.service": [SetUnit("b.service", "elected"), SetUnit(IP, "address")]}
-    verdict = judge(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
+    verdict = validate_set(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
     assert "both need" in str(verdict.refusal)
     assert [each.name for each in (*verdict.members, *verdict.strays)] == [APP, *strays]
 
 
 def test_an_address_must_not_move_by_itself_and_with_a_unit():
-    verdict = judge(graph(f"{APP} pulls {IP}"), APP, {IP: [SetUnit(IP, "elected")]})
+    verdict = validate_set(graph(f"{APP} pulls {IP}"), APP, {IP: [SetUnit(IP, "elected")]})
     assert "disable --now raftd-elect@raftd-address@192.0.2.10-24` on all" in str(verdict.refusal)
 
 
 @pytest.mark.parametrize("name", [BOOT, "network.target", "raftd@node1.service"])
 def test_what_each_host_needs_is_refused_and_left_alone(name):
-    verdict = judge(graph(f"{BOOT} pulls network.target"), name, {})
+    verdict = validate_set(graph(f"{BOOT} pulls network.target"), name, {})
     assert (verdict.members, "must run on every host" in str(verdict.refusal)) == ([], True)
 
 
 def test_a_target_may_pull_in_only_its_parts_and_what_runs_everywhere():
     facts = ["t.target pulls inner.target", f"inner.target pulls {APP}"]
-    assert "PartOf=t.target" in str(judge(graph(*facts), "t.target", {}).refusal)
+    assert "PartOf=t.target" in str(validate_set(graph(*facts), "t.target", {}).refusal)
     for remedy in (f"{APP} part_of t.target", f"{BOOT} pulls {APP}"):
-        assert judge(graph(*facts, remedy), "t.target", {}).refusal is None
+        assert validate_set(graph(*facts, remedy), "t.target", {}).refusal is None
 
 
 def test_quoted_names_and_the_control_group_of_a_stopped_unit():
@@ -135,12 +135,12 @@ def test_the_next_process_finds_the_lease_also_that_of_release_0_1(tmp_path):
     permit = tmp_path / "run/raftd-elect" / APP
     permit.parent.mkdir(parents=True)
     files = Files(APP, str(tmp_path))
-    assert files.recall() is None
-    for memory in (Memory(2**62, 99.5, Margins(2.5, 0)), Memory(7, None, Margins())):
-        files.remember(memory, permits=bool(memory.until))
-        assert (files.recall(), bool(permit.read_text())) == (memory, bool(memory.until))
+    assert files.load_lease() is None
+    for memory in (SavedLease(2**62, 99.5, Margins(2.5, 0)), SavedLease(7, None, Margins())):
+        files.save_lease(memory, permits=bool(memory.until))
+        assert (files.load_lease(), bool(permit.read_text())) == (memory, bool(memory.until))
     permit.write_text(f"{42:20} {99500:20}")
-    assert (files.recall(), files.permits()) == (Memory(42, 99.5, Margins()), True)
+    assert (files.load_lease(), files.permits()) == (SavedLease(42, 99.5, Margins()), True)
 
 
 def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):

@@ -8,8 +8,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftd.errors import CallFailed
-from raftd.ha.agent.agent import LOOK_S, Agent
-from raftd.ha.agent.fitness import SHORT_S
+from raftd.ha.agent.agent import POLL_S, Agent
+from raftd.ha.agent.eligibility import SHORT_S
 from raftd.ha.agent.queue import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
@@ -35,7 +35,7 @@ class HolderStates:
         """The status to publish in the queue. If it is empty, `Agent.standing` is published."""
         self._claimed: tuple[str, ...] | None = ()
         """The further locks that this host has acquired. None while it waits for any of them."""
-        self._look_at = 0.0
+        self._poll_at = 0.0
         """When `_look` next publishes the status and checks for holds, moves and drains."""
         self._heeds_rank = True
         """Whether to yield to a preferred host or the last holder. That applies only until the
@@ -80,17 +80,17 @@ class HolderStates:
 
     def _is_fit(self) -> bool:
         agent = self._agent
-        agent.look_for_obstacles(self._tick, hurries=True)
+        agent.update_blockers(self._tick, hurries=True)
         if agent.is_running:
             return True
-        if agent.obstacles.veto:
-            self._host.tell(f"not starting {self._name}: {agent.obstacles.veto}")
+        if agent.blockers.veto:
+            self._host.report_status(f"not starting {self._name}: {agent.blockers.veto}")
             agent.stop()  # a hold has left the guard open
         elif agent.fences and not agent.tenure.margins.fences:
             raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
         elif Status.of(agent.standing) is Status.UNFIT:
-            self._host.tell(f"not starting {self._name} until its health check passes")
-        elif self._host.now() >= agent.fitness.rests_until:
+            self._host.report_status(f"not starting {self._name} until its health check passes")
+        elif self._host.now() >= agent.eligibility.rests_until:
             return True
         self._standing = ""
         return False
@@ -108,7 +108,9 @@ class HolderStates:
             for are_ips in (False, True):
                 locks = [each for each in further if is_ip_lock(each) == are_ips]
                 for lock, ahead in agent.queue.claim(self._place.lease, locks).items():
-                    if others := [each for each in ahead if each.lease != agent.holding.lease]:
+                    if others := [
+                        each for each in ahead if each.lease != agent.maintenance_mode.lease
+                    ]:
                         self._be_blocked(_blocked_by(lock, others[0]))
                         return False
             self._claimed = further
@@ -116,7 +118,7 @@ class HolderStates:
 
     def _be_blocked(self, standing: str) -> None:
         self._standing = standing
-        self._host.tell(standing)
+        self._host.report_status(standing)
         if self._agent.tenure.may_be_running:
             raise Interrupt(Event.DISPLACED, f"stopping {self._name}: it {standing}", standing)
         # If another set waits for this host's lock, the two could deadlock.
@@ -142,36 +144,36 @@ class HolderStates:
 
     def start(self) -> Event:
         agent = self._agent
-        agent.fitness.is_offered = True
+        agent.eligibility.is_offered = True
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self._standing = agent.standing
         if Status.of(self._standing) is not Status.RUNS:
-            self._host.tell(f"starting {self._name}")
-        self._is_excused = bool(agent.obstacles.look_at_links())
+            self._host.report_status(f"starting {self._name}")
+        self._is_excused = bool(agent.blockers.check_links())
         agent.runner.start(self._tick)
         if (check := agent.service_check) is not None:
             check.reset()
         while not (self._serves() and self._was_up):
             self._pause()
         self._up_since = self._host.now()
-        agent.fitness.is_broken = self._is_excused = False
-        agent.obstacles.forget()
+        agent.eligibility.is_broken = self._is_excused = False
+        agent.blockers.forget()
         return Event.UP
 
     def run(self) -> Event:
         agent, since = self._agent, self._unsteady_at
-        self._look_at = 0.0
+        self._poll_at = 0.0
         while self._unsteady_at == since:
             check = agent.standby_check
             self._standing = Status.AILING if check is not None and check.failure else Status.RUNS
-            self._host.tell(f"running here since {agent.runner.root.since}")
+            self._host.report_status(f"running here since {agent.runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
                     agent.queue.record_start(self._place)
                     self._is_recorded = True
             self._look()
             self._pause(dozes=not self._awaits_turn)
-            agent.obstacles.look_at_files(self._tick)
+            agent.blockers.check_files(self._tick)
             self._serves()
         return Event.DOWN
 
@@ -187,7 +189,7 @@ class HolderStates:
         is_new = self._agent.watch(self._tick, asks=bool(check and check.failure))
         self._crashes.poll([each.name for each in runner.members], runner.invocations)
         if (failure := runner.failure(was_up=self._was_up)) is not None:
-            self._is_excused |= self._agent.obstacles.is_failure_excused()
+            self._is_excused |= self._agent.blockers.is_failure_excused()
             if not self._was_up and (cause := runner.failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
@@ -207,7 +209,7 @@ class HolderStates:
     def _pause(self, *, dozes: bool = False) -> None:
         if dozes:
             self._agent.tenure.feed()
-            self._agent.doze(self._look_at)
+            self._agent.sleep_until(self._poll_at)
             self._look()
         else:
             self._tick()
@@ -222,18 +224,20 @@ class HolderStates:
 
     def record(self, why: Interrupt) -> None:
         """Update this host's fitness after the set has stopped, and record why it stopped."""
-        fitness, now = self._agent.fitness, self._host.now()
-        fitness.is_offered = False
+        eligibility, now = self._agent.eligibility, self._host.now()
+        eligibility.is_offered = False
         if why.event in FAILURES:
-            if self._is_excused or self._agent.obstacles.is_failure_excused():
-                fitness.rest(why.reason, now)
+            if self._is_excused or self._agent.blockers.is_failure_excused():
+                eligibility.rest(why.reason, now)
             else:
-                fitness.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)
-            self._host.tell(f"{why}: not retrying on this host for {fitness.rest_s:g} s")
+                eligibility.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)
+            self._host.report_status(
+                f"{why}: not retrying on this host for {eligibility.rest_s:g} s"
+            )
         elif self._up_since is not None and now >= self._up_since + SHORT_S:
-            fitness.forget()
+            eligibility.forget()
         # When the host shuts down, systemd may stop the set just before the agent.
-        is_shut_down = why.event is Event.FAILED and self._host.must_end
+        is_shut_down = why.event is Event.FAILED and self._host.must_exit
         if why.reason and self._up_since is not None:
             with suppress(CallFailed):
                 reason = AGENT_STOPPED if is_shut_down else why.reason
@@ -247,7 +251,7 @@ class HolderStates:
         self._look()
 
     def _check_lease(self) -> None:
-        if self._host.must_end:
+        if self._host.must_exit:
             raise Interrupt(Event.TERMINATED, f"stopping {self._name}", AGENT_STOPPED)
         if (lost := self._agent.tenure.renew()) is not None:
             # With a reason on record, this host no longer comes first as the last holder.
@@ -265,19 +269,19 @@ class HolderStates:
         agent.check_standby()
         standing = self._standing or agent.standing
         has_turn = self._awaits_turn and self._host.turns.take(MOVE)
-        if standing == place.state and self._host.now() < self._look_at and not has_turn:
+        if standing == place.state and self._host.now() < self._poll_at and not has_turn:
             return
-        self._look_at, self._awaits_turn = self._host.now() + LOOK_S, False
-        agent.say(standing)
+        self._poll_at, self._awaits_turn = self._host.now() + POLL_S, False
+        agent.publish_status(standing)
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
             self._follow_watchdog_daemon()
             agent.report(self._failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
-        if not is_healthy or self._failure or agent.news.has_requests(place):
+        if not is_healthy or self._failure or agent.queries.has_requests(place):
             self._follow_requests(standing, is_healthy=is_healthy)
-        self._host.turns.give_back(MOVE)
+        self._host.turns.release(MOVE)
 
     def _follow_requests(self, standing: str, *, is_healthy: bool) -> None:
         agent = self._agent
@@ -295,7 +299,7 @@ class HolderStates:
         """A description of a failure that leaves the set active in systemd, or an empty string."""
         agent = self._agent
         is_running = agent.state is State.RUNNING
-        return self._crashes.failure or (agent.obstacles.failure if is_running else "")
+        return self._crashes.failure or (agent.blockers.failure if is_running else "")
 
     def _leave_if_failing(self) -> None:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a
@@ -317,9 +321,11 @@ class HolderStates:
 
     def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
         agent, place = self._agent, self._place
-        wish = agent.queue.wish()  # read first: its node was already queued when it was written
+        move_request = (
+            agent.queue.move_request()
+        )  # read first: its node was already queued when it was written
         order = agent.queue.order() if self._heeds_rank else ()
-        if (better := agent.queue.better(place, wish, order)) is not None:
+        if (better := agent.queue.better(place, move_request, order)) is not None:
             if is_paced and not self._host.turns.take(MOVE):
                 self._awaits_turn = True
                 return
@@ -327,11 +333,11 @@ class HolderStates:
                 agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
             sentence = f"releasing the lock: this host leaves {self._name} to {better[0]}"
             raise Interrupt(Event.YIELDED, sentence, better[1])
-        if wish is not None:  # the request is fulfilled, or cannot be fulfilled
+        if move_request is not None:  # the request is fulfilled, or cannot be fulfilled
             self._heeds_rank = False
-            agent.fitness.is_offered = True
-            agent.say(self._standing or agent.standing)
-            agent.queue.forget(wish)
+            agent.eligibility.is_offered = True
+            agent.publish_status(self._standing or agent.standing)
+            agent.queue.forget(move_request)
 
 
 def _blocked_by(lock: str, holder: Candidate) -> str:

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftd.ha.agent import obstacles
+from raftd.ha.agent import start_blockers
 from raftd.ha.local import runner
 from raftd.ha.local.stopper import Stopper
 from tests.raftd.ha.agent.elections_host import FakeFiles
-from tests.raftd.ha.local.test_elect_sets import APP, BOOT, IP, graph
+from tests.raftd.ha.local.test_sets import APP, BOOT, IP, graph
 
 MOUNT = "a.mount"
 
@@ -20,13 +20,13 @@ class Systemd:
     def __init__(self, facts):
         self.facts, self.calls = set(facts), []
 
-    def ask(self, names, wait):
+    def show(self, names, wait):
         self.calls.append(("show", names[-1]))
         found = graph(*self.facts)
         failed = {name for name in names if f"{name} has failed" in self.facts}
         return [found[n]._replace(state="failed") if n in failed else found[n] for n in names]
 
-    def do(self, wait, *words):
+    def run(self, wait, *words):
         self.calls.append((words[0], words[-1]))
         self.facts -= {f"{name} is active" for name in words if words[0] == "stop"}
         return f"ExecStart={{ path=/bin/{words[-1]} ; argv[]=x ; ignore_errors=no ; }}"
@@ -38,17 +38,17 @@ def nothing(*_):
 
 def find_set(monkeypatch, systemd, *, fences=False):
     """Returns the runner and its obstacles. The host has only the elected unit's program."""
-    for module in (runner, obstacles):
+    for module in (runner, start_blockers):
         monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
     files = FakeFiles(SimpleNamespace(elected=APP))
     files.hints, files.unregistered_agents = dict, list
     files.lacks = lambda program, _: program != f"/bin/{APP}"
     host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
     host.link_problem = lambda unit: f"{unit} has no link"
-    host.recall_spared, host.script = lambda _: {}, lambda _: ""
+    host.load_spared, host.script = lambda _: {}, lambda _: ""
     running = runner.Runner(APP, host, files, fences=fences)
     running.refresh(nothing)
-    return running, obstacles.Obstacles(running, None, host, files)
+    return running, start_blockers.StartBlockers(running, None, host, files)
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -84,7 +84,7 @@ def test_a_set_needs_the_programs_that_its_triggers_start_but_no_side_job(monkey
             needed.append(f"/bin/{service} is missing")
             failed += [f"has failed ({needed[-1]})"] * (f"{service} has failed" in facts)
     _, found = find_set(monkeypatch, Systemd(facts))
-    found.look(nothing, fences=False, hurries=False)
+    found.poll(nothing, fences=False, hurries=False)
     assert (found.found, found.failure) == (tuple(needed), next(iter(failed), ""))
 
 
@@ -93,8 +93,8 @@ def test_a_link_is_not_required_if_the_start_may_create_it(monkeypatch, is_tunne
     facts = [f"{APP} pulls {IP}", f"{IP} pulls vpn.service", f"vpn.service before {IP}"]
     systemd = Systemd([*facts, *["vpn.service is active"] * is_tunnel_up])
     _, found = find_set(monkeypatch, systemd)
-    found.look_at_files(nothing)
-    assert found.look_at_links() == (f"{IP} has no link",) * is_tunnel_up
+    found.check_files(nothing)
+    assert found.check_links() == (f"{IP} has no link",) * is_tunnel_up
 
 
 def test_the_dependency_that_prevented_a_start_is_identified(monkeypatch):

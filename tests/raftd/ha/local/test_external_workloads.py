@@ -12,12 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftd.ha.local.clients import clients_in
-from raftd.ha.local.foreign import FIRST_LOOK_S, RECHECK_S, Foreign
+from raftd.ha.local.external_workloads import FIRST_POLL_S, RECHECK_S, ExternalWorkloads
 from raftd.ha.systemd.processes import stop_commands
 from raftd.ha.systemd.unit import Unit
 from raftd.ha.systemd.unit_set import SetUnit, discover
 from tests.raftd.ha.agent.elections_host import FakeProbe
-from tests.raftd.ha.local.test_elect_sets import APP, graph
+from tests.raftd.ha.local.test_sets import APP, graph
 
 SLICE = "machine-app.slice"
 PARENT = f"--cgroup-parent={SLICE}"
@@ -43,17 +43,17 @@ class Host(SimpleNamespace):
         probe.close = lambda: self.listed or ""
         return probe
 
-    def recall_spared(self, name):
+    def load_spared(self, name):
         return {}
 
-    def remember_spared(self, name, spared):
+    def save_spared(self, name, spared):
         pass
 
 
 def examine(members, command, host=None):
-    foreign = Foreign(APP, host or Host())
-    foreign.read(members, {APP: [command]})
-    return foreign
+    external = ExternalWorkloads(APP, host or Host())
+    external.read(members, {APP: [command]})
+    return external
 
 
 @pytest.mark.parametrize(
@@ -101,9 +101,9 @@ def test_any_command_gives_printable_sentences(words):
     ],
 )
 def test_what_a_command_line_reveals(members, command, problem, is_spared):
-    foreign = examine(members, command)
-    assert [problem in each for each in foreign.problems] == [True] * bool(problem)
-    assert (APP in foreign.spared) == is_spared
+    external = examine(members, command)
+    assert [problem in each for each in external.problems] == [True] * bool(problem)
+    assert (APP in external.spared) == is_spared
 
 
 @pytest.mark.parametrize(
@@ -125,18 +125,18 @@ def test_what_a_command_line_reveals(members, command, problem, is_spared):
 )
 def test_the_holder_examines_its_containers_rarely_and_notices_a_repair(state, problems):
     host = Host(**state)
-    foreign = examine(WITH_SLICE, "docker compose up", host)
+    external = examine(WITH_SLICE, "docker compose up", host)
 
     def run(seconds):
         for _ in range(int(seconds)):
-            foreign.look("noon")
+            external.poll("noon")
             host.time += 1
 
-    run(FIRST_LOOK_S + RECHECK_S + 1)
-    assert [*foreign.problems] == problems
+    run(FIRST_POLL_S + RECHECK_S + 1)
+    assert [*external.problems] == problems
     host.listed, host.pids = "", (1,)
     run(2 * RECHECK_S + 1)
-    assert foreign.problems == ()
+    assert external.problems == ()
     run(3600)
     assert host.forks < 15
 
