@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Finding
 
 SYSTEM_DIRECTORY = Path("/etc/raftd")
+_UNKNOWN = "in an unknown state"
 _PATIENCE_S = 60
 _FULL_BYTES = 16 << 20
 
@@ -51,19 +52,24 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
     `failure` is the error from the attempt to call the node."""
     name, file = file.stem, file.absolute()
     unit = f"raftd@{name}"
-    state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
+    try:
+        state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
+        result = services.state(unit, "Result") if state == "failed" else ""
+    except Failure as problem:
+        yield make("not-checked", WARNING, name, str(problem), f"systemctl status {quote(unit)}")
+        state, result = _UNKNOWN, ""
     if failure.code == ExitCode.NO_QUORUM or state == "active":
         cause = f"the process exists, but is frozen, overloaded or blocked on disk I/O: {failure}"
         yield make("node-silent", CRITICAL, name, cause, f"systemctl restart {quote(unit)}")
         return
     # Reading the data directory locks it, which would make a concurrent start fail.
-    yield from _files(name, file, reads_data=state not in {"activating", "deactivating"})
+    yield from _files(name, file, reads_data=state not in {"activating", "deactivating", _UNKNOWN})
     if state == "inactive":
         cause, command = f"{unit} is stopped", f"systemctl start {quote(unit)}"
     elif state:
         cause, command = f"{unit} is {state}", f"journalctl -e -u {quote(unit)}"
         if state == "failed":
-            cause = f"{unit} has failed ({services.state(unit, 'Result')})"
+            cause = f"{unit} has failed ({result})"
             command = f"systemctl restart {quote(unit)}"
         if line := services.last_line(unit):
             cause += f"; last log line: {line}"

@@ -22,7 +22,7 @@ def surroundings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
     (tmp_path / "bin").mkdir()
     for program in ("systemctl", "journalctl"):
-        (tmp_path / "bin" / program).symlink_to("/bin/false")
+        (tmp_path / "bin" / program).symlink_to("/bin/true")
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("TZ", "UTC")

@@ -14,8 +14,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.local import settings
 from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
-from raftd.ha.local.host import ask
-from raftd.ha.systemd.unit import elected_name, service_for
+from raftd.ha.systemd.unit import elected_name, query, service_for
 from raftd.ha.systemd.unit_set import Graph, mount_users
 
 
@@ -56,7 +55,7 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> Non
 def _check_set(name: str, *, saves: bool) -> None:
     """Validate the set and its settings. Raises Failure if an agent would reject them."""
     files = Files(name)
-    graph, saved = Graph(ask, files.hints()), files.other_sets()
+    graph, saved = Graph(query, files.hints()), files.other_sets()
     verdict = validate_set(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)
     if saves and not files.is_registered():
         try:

@@ -20,8 +20,8 @@ from raftd.ha.base.failure import Failure, ReaderGone
 from raftd.ha.base.text import clean
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot import turns
-from raftd.ha.reboot.steps import Postponed, Steps
-from raftd.ha.reboot.this_host import TIMER, RebootHost
+from raftd.ha.reboot.steps import Steps
+from raftd.ha.reboot.this_host import TIMER, Postponed, RebootHost
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status

@@ -22,8 +22,7 @@ from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
-from raftd.ha.local.host import ask
-from raftd.ha.systemd.unit import check_loaded
+from raftd.ha.systemd.unit import check_loaded, query
 from raftd.ha.systemd.unit_set import Graph
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES
@@ -84,7 +83,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     files = Files(name)
     chosen = settings.load(name)
     fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
-    graph = Graph(ask, files.hints())
+    graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
     members, refusal, *_ = validate_set(graph, name, others, fences=fences).tolerated(files)

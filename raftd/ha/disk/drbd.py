@@ -7,10 +7,10 @@ has an error.
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 
+from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.plain_files import text_of
 from raftd.ha.disk import copy as copies
@@ -44,28 +44,18 @@ _REQUIRED = {
 
 
 def run(*words: str, timeout_s: float | None = 30.0, inherits: Sequence[int] = ()) -> str:
-    """Run a program, and return its output. Raises Failure."""
+    """Run one of the tools for disks in a fixed environment, and return its output.
+
+    Raises Failure."""
     try:
-        child = subprocess.Popen(  # noqa: S603
-            words,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            env=_ENVIRONMENT,
-            errors="replace",
-            pass_fds=inherits,
+        return programs.run(
+            *words, timeout_s=timeout_s, environment=_ENVIRONMENT, inherits=inherits
         )
-        output, errors = child.communicate(timeout=timeout_s)
-    except OSError as error:
+    except Failure as failure:
+        if not isinstance(failure.__cause__, OSError):
+            raise
         advice = "replicated disks need `apt install drbd-utils e2fsprogs kmod`"
-        raise Failure(f"cannot run {words[0]} ({error.strerror}): {advice}") from None
-    except subprocess.TimeoutExpired:
-        child.kill()  # It is not awaited, because it may be blocked on the frozen device.
-        raise Failure(f"`{' '.join(words[:2])}` did not finish within {timeout_s:g} s") from None
-    if child.returncode:
-        reason = " ".join((errors or output).split())[:400] or f"status {child.returncode}"
-        raise Failure(f"{words[0]} failed: {reason}")
-    return output
+        raise Failure(f"{failure}: {advice}") from None
 
 
 def load_module() -> None:

@@ -40,6 +40,10 @@ _PASSING = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
 """Transient errors, which clear soon after a boot, an election or a restart of raftd."""
 
 
+class NotAJob(Failure):
+    """A key below raftd/jobs/ does not contain the record of a job."""
+
+
 class Job:
     """A job that runs once per period in the whole cluster.
 
@@ -204,7 +208,7 @@ def _run(name: str, event: Event) -> Run | None:
         )
     except (LookupError, ValueError):
         sentence = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
-        raise Failure(sentence) from None
+        raise NotAJob(sentence) from None
 
 
 def _key(name: str) -> str:

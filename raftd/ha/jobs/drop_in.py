@@ -8,13 +8,13 @@ than 0 and NOT_DUE into 255, which makes the service fail.
 from __future__ import annotations
 
 import shlex
-import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.programs import RELOAD_S, run
 from raftd.ha.systemd.unit import check_loaded
 
 _PATH = "/etc/systemd/system/{}.d/raftd-once.conf"
@@ -36,7 +36,7 @@ def install(unit: str, words: Sequence[str]) -> Path:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
             sentence = f"cannot write {word!r} into a unit file: use a path without quotes,"
             raise Failure(f"{sentence} backslashes and control characters", ExitCode.USAGE)
-    check_loaded(unit, _systemctl("show", "-P", "LoadState", unit))
+    check_loaded(unit, run("systemctl", "show", "-P", "LoadState", unit).strip())
     path = Path(_PATH.format(unit))
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")
     text = _TEXT.format(unit=unit, command=command, not_due=int(ExitCode.NOT_DUE))
@@ -45,7 +45,7 @@ def install(unit: str, words: Sequence[str]) -> Path:
         path.write_text(text)
     except OSError as error:
         raise _cannot("write", path, error) from None
-    _systemctl("daemon-reload")
+    run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
     return path
 
 
@@ -61,7 +61,7 @@ def uninstall(unit: str) -> Path:
         raise _cannot("remove", path, error) from None
     with suppress(OSError):  # the directory contains other files
         path.parent.rmdir()
-    _systemctl("daemon-reload")
+    run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
     return path
 
 
@@ -70,15 +70,3 @@ def _cannot(do: str, path: Path, error: OSError) -> Failure:
     if isinstance(error, PermissionError):
         return Failure(f"{sentence}; use sudo", ExitCode.NOT_PERMITTED)
     return Failure(sentence)
-
-
-def _systemctl(*words: str) -> str:
-    try:
-        done = subprocess.run(  # noqa: S603 - our own words
-            ("/usr/bin/systemctl", *words), capture_output=True, text=True, check=False
-        )
-    except OSError as error:
-        raise Failure(f"cannot run systemctl: {error.strerror}") from None
-    if done.returncode != 0:
-        raise Failure(f"systemctl {words[0]}: {done.stderr.strip()}")
-    return done.stdout.strip()

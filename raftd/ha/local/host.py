@@ -9,12 +9,11 @@ from contextlib import suppress
 
 from raftd.client.leases import boot_time
 from raftd.ha.base import notify as systemd
-from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import overwrite, remove, text_of
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
 from raftd.ha.systemd.processes import Escaped, Groups, stop_commands, users_of
-from raftd.ha.systemd.unit import ADDRESS, Unit, read, show, unescaped
+from raftd.ha.systemd.unit import ADDRESS, unescaped
 
 WATCHDOG_S = 8.0
 """WatchdogSec= of raftd-elect@.service."""
@@ -75,10 +74,10 @@ class Command:
         finally:
             os._exit(status)
 
-    def has_exited(self, *, wait: bool = False) -> bool:
+    def has_exited(self) -> bool:
         if self.status is None:
             # The child stays a zombie until `close`, so its PID cannot be reused.
-            flags = os.WEXITED | os.WNOWAIT | (0 if wait else os.WNOHANG)
+            flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
             if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
                 self.status = ended.si_status
         return self.status is not None
@@ -104,18 +103,6 @@ def _file_in_memory() -> int:
     if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
         return os.memfd_create("output")
     return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
-
-
-def ask(names: Sequence[str]) -> list[Unit]:
-    """Query systemd about units, and block until it responds. Raises Failure.
-
-    The agent has deadlines, so it uses `Systemctl.show` instead."""
-    command = Command(show(*names))
-    command.has_exited(wait=True)
-    found = read(command.close())
-    if len(found) != len(names) or not found[-1].state:
-        raise Failure("systemd does not respond")
-    return found
 
 
 def address_program() -> Callable[[Sequence[str]], int]:

@@ -16,8 +16,8 @@ from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import do, leases
 from raftd.ha.local.files import Files
 from raftd.ha.reboot import turns
-from raftd.ha.reboot.steps import Postponed, problem, wait_until_none, why_unsafe_to_stop
-from raftd.ha.reboot.this_host import RebootHost
+from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
+from raftd.ha.reboot.this_host import Postponed, RebootHost
 from raftd.workloads.reboots import NO_BOOT, Turn
 
 if TYPE_CHECKING:

@@ -16,17 +16,13 @@ from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import why_needed
 from raftd.ha.reboot import turns, work
-from raftd.ha.reboot.this_host import CHECKS, RebootHost
+from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 1.0
-
-
-class Postponed(Exception):
-    """This host cannot reboot or restart its node yet. This is not an error: try again later."""
 
 
 class Steps:
@@ -102,6 +98,7 @@ class Steps:
         return turn
 
     def _reboot(self, turn: Turn) -> None:
+        may_be_stopping = False
         try:
             wait_until_none(
                 self._session, self._host, why_unsafe_to_stop
@@ -110,9 +107,12 @@ class Steps:
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
             self._say("reboots", f"rebooting {turn.node}")
+            may_be_stopping = True
             self._host.reboot()
         except BaseException:
-            if not self._host.is_stopping():
+            with suppress(Postponed):
+                may_be_stopping = self._host.is_stopping()
+            if not may_be_stopping:
                 with suppress(Failure):  # the next step then releases the turn
                     self._release(turn)
             raise

@@ -1,4 +1,7 @@
-"""The operating system interface of `raftctl reboot` and `raftctl restart`."""
+"""The operating system interface of `raftctl reboot` and `raftctl restart`.
+
+A query that fails raises Postponed: a host whose state is unknown is never assumed to be idle.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,13 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.programs import ProgramFailed
 
 CHECKS = Path("/etc/raftd/healthy.d")
 TIMER = "raftd-reboot.timer"
@@ -20,7 +26,13 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _LOCK = Path("/run/raftd-reboot.lock")
 _PACKAGES = Path("/var/lib/dpkg/lock-frontend")
 _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
+_BUS = Path("/run/dbus/system_bus_socket")
+_UP = {"initializing", "starting", "running", "degraded", "maintenance"}
 _NOT_OURS = (".dpkg-old", ".dpkg-dist", ".dpkg-new", ".dpkg-tmp", "~")
+
+
+class Postponed(Exception):
+    """This host cannot reboot or restart its node yet. This is not an error: try again later."""
 
 
 class RebootHost:
@@ -65,14 +77,14 @@ class RebootHost:
         if _PACKAGES in self._files:
             os.close(self._files.pop(_PACKAGES))
 
-    def inhibitors(self) -> str:
-        """Return logind's inhibitor locks as JSON, or an empty string if there is no logind."""
-        return _output("busctl", "--json=short", "call", *_LOGIND, "ListInhibitors")
+    def inhibitors(self) -> str | None:
+        """Return logind's inhibitor locks as JSON, or None if there is no logind."""
+        return _query_logind("--json=short", "call", *_LOGIND, "ListInhibitors")
 
     def busy_services(self) -> str:
         """Return `systemctl show` output for services that are starting, running or stopping."""
         states, names = "activating,running,deactivating", "Id,InvocationID,ExecCondition"
-        return _output("systemctl", "show", f"--state={states}", f"--property={names}", "*.service")
+        return _show(f"--state={states}", f"--property={names}", "*.service")
 
     def _open(self, path: Path) -> int:
         if path not in self._files:
@@ -80,8 +92,17 @@ class RebootHost:
         return self._files[path]
 
     def is_timer_enabled(self) -> bool:
-        """Return whether the timer that releases the turn after a reboot is enabled."""
-        return _run("systemctl", "--quiet", "is-enabled", TIMER) == 0
+        """Return whether the timer that releases the turn after a reboot is enabled.
+
+        Raises Failure."""
+        try:
+            programs.run("systemctl", "is-enabled", TIMER)
+        except ProgramFailed as failure:
+            if failure.output:
+                return False
+            message = f"refused: cannot determine whether {TIMER} is enabled: {failure}"
+            raise Failure(message, ExitCode.REFUSED) from None
+        return True
 
     def failing_check(self) -> str | None:
         """Run the programs in `CHECKS` in alphabetical order, and describe the first failure."""
@@ -91,58 +112,88 @@ class RebootHost:
                 continue
             if not os.access(file, os.X_OK):
                 return f"{file} is not executable"
-            if status := _run(str(file)):
+            if status := _run_check(file):
                 return f"{file} exited with status {status}"
         return None
 
     def restart(self, unit: str) -> None:
         """Restart a systemd unit, and wait until it has started. Raises Failure."""
-        if _run("systemctl", "restart", "--", unit) != 0:
-            raise Failure(f"{unit} failed to restart: run `journalctl -e -u {unit}` for details")
+        try:
+            programs.run("systemctl", "restart", "--", unit, timeout_s=programs.JOB_S)
+        except ProgramFailed as failure:
+            advice = f"run `journalctl -e -u {unit}` for details"
+            raise Failure(f"{unit} failed to restart ({failure}): {advice}") from None
 
     def is_stopping(self) -> bool:
         """Return whether a shutdown has begun, or is being delayed by systemd-inhibit(1)."""
-        return _is_preparing() or _is_shutting_down()
+        return _is_shutting_down() or _is_preparing()
 
     def reboot(self) -> None:
         """Reboot this host. Raises Failure.
 
         This returns only when the shutdown has begun, so that dpkg cannot start while a service
         delays the shutdown."""
-        if _run("systemctl", "reboot") > 0:  # a negative status means that the shutdown killed it
-            raise Failure("`systemctl reboot` failed", ExitCode.FAILED)
+        try:
+            programs.run("systemctl", "reboot", timeout_s=programs.RELOAD_S)
+        except ProgramFailed as failure:
+            if failure.status is None or failure.status > 0:  # otherwise the shutdown killed it
+                raise Failure(f"cannot reboot: {failure}") from None
         for number in (signal.SIGHUP, signal.SIGTERM):  # expected during the shutdown
             signal.signal(number, signal.SIG_IGN)
-        while _is_preparing() and not _is_shutting_down():
-            self.sleep(0.2)
+        with suppress(Postponed):  # The shutdown also stops logind and D-Bus.
+            while not _is_shutting_down() and _is_preparing():
+                self.sleep(0.2)
 
 
 def _is_preparing() -> bool:
-    return _output("busctl", "get-property", *_LOGIND, "PreparingForShutdown") == "b true"
+    value = _query_logind("get-property", *_LOGIND, "PreparingForShutdown")
+    if value not in {None, "b true", "b false"}:
+        raise Postponed(f"cannot query logind: busctl printed {value!r}")
+    return value == "b true"
 
 
 def _is_shutting_down() -> bool:
-    return _output("systemctl", "is-system-running") == "stopping"
+    try:
+        state, problem = programs.run("systemctl", "is-system-running").strip(), "unknown state"
+    except ProgramFailed as failure:  # Only the state "running" has the exit status 0.
+        state, problem = failure.output.strip(), str(failure)
+    if state not in {"stopping", *_UP}:
+        raise Postponed(f"cannot query systemd: {problem}; check `systemctl status`")
+    return state == "stopping"
 
 
-def _run(*command: str) -> int:
-    """Run a command and return its exit status.
+def _query_logind(*words: str) -> str | None:
+    """Return the output of busctl, or None if this host has no logind."""
+    try:
+        return programs.run("busctl", *words).strip()
+    except ProgramFailed as failure:
+        if _lacks_logind():
+            return None
+        advice = "check `systemctl status systemd-logind dbus`"
+        raise Postponed(f"cannot query logind: {failure}; {advice}") from None
+
+
+def _lacks_logind() -> bool:
+    """Return whether systemd confirms that logind is stopped, and nothing can start it."""
+    shown = set(_show("--property=LoadState,ActiveState", "systemd-logind.service").split())
+    is_stopped = not shown.isdisjoint({"ActiveState=inactive", "ActiveState=failed"})
+    is_missing = not shown.isdisjoint({"LoadState=masked", "LoadState=not-found"})
+    return is_stopped and (is_missing or not _BUS.exists())
+
+
+def _show(*words: str) -> str:
+    try:
+        return programs.run("systemctl", "show", *words)
+    except ProgramFailed as failure:
+        raise Postponed(f"cannot query systemd: {failure}; check `systemctl status`") from None
+
+
+def _run_check(program: Path) -> int:
+    """Run an administrator's program and return its exit status.
 
     Its output goes to standard error, because raftctl may be printing JSON."""
     try:
-        return subprocess.run(  # noqa: S603 - our own words, or an administrator's program
-            command, stdin=subprocess.DEVNULL, stdout=2, check=False
-        ).returncode
+        return subprocess.call([program], stdin=subprocess.DEVNULL, stdout=2)  # noqa: S603
     except OSError as error:
-        print(f"raftctl: cannot run {command[0]}: {error.strerror}", file=sys.stderr)
+        print(f"raftctl: cannot run {program}: {error.strerror}", file=sys.stderr)
         return ExitCode.CANNOT_RUN
-
-
-def _output(*command: str) -> str:
-    try:
-        done = subprocess.run(  # noqa: S603 - our own words
-            command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
-        )
-    except OSError:
-        return ""
-    return done.stdout.strip()

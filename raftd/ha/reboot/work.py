@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import claims, losses
 from raftd.ha.reboot.this_host import RebootHost
@@ -19,22 +17,26 @@ _ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
 
 
 def unfinished(session: Session, host: RebootHost) -> Iterator[str]:
-    """Yield a message for each inhibitor lock or job that blocks a reboot. Raises Failure.
+    """Yield a message for each inhibitor lock or job that blocks a reboot.
 
-    A job that requested the reboot itself is ignored."""
-    yield from _inhibitors(host.inhibitors())
+    A job that requested the reboot itself is ignored. Raises Postponed, Failure."""
+    if (listed := host.inhibitors()) is not None:
+        yield from _inhibitors(listed)
     for name in (*_services(host.busy_services()), *_commands(session)):
         yield f"the job {name} is running on this host"
 
 
-def _inhibitors(answer: str) -> Iterator[str]:
+def _inhibitors(listed: str) -> Iterator[str]:
     """Yield a message for each inhibitor lock that blocks a shutdown.
 
     `systemctl reboot --check-inhibitors=yes` is no substitute: it also refuses while a user is
     logged in, such as the one who ran sudo."""
-    for what, who, why, mode, _, pid in json.loads(answer)["data"][0] if answer else ():
-        if "shutdown" in what.split(":") and mode.startswith("block"):
-            yield f'"{who}" (process {pid}) inhibits a shutdown: {why}'
+    try:
+        for what, who, why, mode, _, pid in json.loads(listed)["data"][0]:
+            if "shutdown" in what.split(":") and mode.startswith("block"):
+                yield f'"{who}" (process {pid}) inhibits a shutdown: {why}'
+    except (ValueError, LookupError, TypeError):
+        yield "cannot read logind's inhibitor locks: check `systemd-inhibit --list`"
 
 
 def _services(shown: str) -> Iterator[str]:
@@ -48,10 +50,8 @@ def _commands(session: Session) -> Iterator[str]:
     for name in claims.names(session):
         try:
             run = claims.last_run(session, name)
-        except Failure as failure:
-            if failure.code != ExitCode.FAILED:
-                raise
-            continue  # the key is not a job record
+        except claims.NotAJob:
+            continue
         if run and losses.is_alive(run) and run.process.partition(":")[2] not in _ancestors():
             yield name
 

@@ -1,18 +1,24 @@
 """Queries systemd about units, mainly to explain why no raftd@NAME node has a socket on this host.
 
-Queries have a short timeout, and return nothing if systemd is absent or does not respond.
+Queries have a short timeout, because an administrator is waiting for an error message.
 """
 
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 
+from raftd.ha.base import programs
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.base.text import clean, cut
 
 PATIENCE_S = 1.0
 """The timeout for each systemctl or journalctl call."""
 _LONGEST = 160
 _DIRECTORY = "/etc/raftd"
+_BOOTED = "/run/systemd/system"
+"""This directory exists if the host runs systemd: see sd_booted(3)."""
 _FINDINGS = {
     "failed": "{unit} has failed: run `journalctl -u {unit}` for details",
     "activating": "{unit} is starting: run `journalctl -u {unit}` to see its progress",
@@ -28,7 +34,10 @@ def finding(node: str | None) -> tuple[str, str] | None:
     # --all includes stopped units, but only those that systemd has loaded. Others must be named.
     known = [f"raftd@{file.removesuffix('.toml')}.service" for file in _configurations()]
     properties = "--property=Id,ActiveState,SubState"
-    shown = _said("systemctl", "show", "--all", properties, "raftd@*.service", *known)
+    try:
+        shown = _show("--all", properties, "raftd@*.service", *known)
+    except Failure as failure:
+        return f"{failure}; run `systemctl status 'raftd@*'`", ""
     units: dict[str, str] = {}
     for block in shown.split("\n\n"):
         found = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
@@ -44,13 +53,13 @@ def finding(node: str | None) -> tuple[str, str] | None:
 
 
 def state(unit: str, name: str = "ActiveState") -> str:
-    """Return one property of a unit."""
-    return _said("systemctl", "show", "--value", f"--property={name}", "--", unit).strip()
+    """Return one property of a unit, or nothing on a host without systemd. Raises Failure."""
+    return _show("--value", f"--property={name}", "--", unit).strip()
 
 
 def names(start: str) -> list[str]:
     """Return the names of all services that begin with `start`, excluding templates."""
-    shown = _said("systemctl", "list-unit-files", "--no-legend", "--plain", f"{start}*.service")
+    shown = _hint("systemctl", "list-unit-files", "--no-legend", "--plain", f"{start}*.service")
     units = [line.split()[0] for line in shown.splitlines() if line.strip()]
     return [unit for unit in units if not unit.endswith("@.service")]
 
@@ -65,31 +74,34 @@ def _configurations() -> list[str]:
 
 def last_line(unit: str) -> str:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
-    lines = _said("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
+    lines = _hint("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
     return cut(clean(lines[0]), _LONGEST, "...")
 
 
 def last_errors(unit: str) -> list[str]:
     """Return the last log lines of a unit that has failed on this host. Needs journal access."""
-    if state(unit) != "failed" or not (run := state(unit, "InvocationID")):
+    run = ""
+    with suppress(Failure):
+        run = state(unit, "InvocationID") if state(unit) == "failed" else ""
+    if not run:
         return []
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
-    said = _said("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
+    said = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
     return [cut(clean(line), _LONGEST, "...") for line in said.splitlines()]
 
 
-def _said(*command: str) -> str:
-    import subprocess  # noqa: PLC0415 - it would slow every command
-
+def _show(*words: str) -> str:
+    """Return the output of `systemctl show`, or nothing on a host without systemd."""
     try:
-        done = subprocess.run(  # noqa: S603 - our own words
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            timeout=PATIENCE_S,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return done.stdout.decode(errors="replace")
+        return programs.run("systemctl", "show", *words, timeout_s=PATIENCE_S)
+    except ProgramFailed as failure:
+        if not os.path.isdir(_BOOTED):  # noqa: PTH112
+            return ""
+        raise Failure(f"cannot query systemd: {failure}") from None
+
+
+def _hint(*command: str) -> str:
+    """Return a command's output, or nothing if it fails. No decision may depend on the result."""
+    with suppress(ProgramFailed):
+        return programs.run(*command, timeout_s=PATIENCE_S)
+    return ""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.workloads.services import agent_of
@@ -198,3 +200,13 @@ def _group(slice_name: str, name: str) -> str:
     words = [word for word in slice_name.removesuffix(".slice").split("-") if word]
     slices = [f"/{'-'.join(words[: count + 1])}.slice" for count in range(len(words))]
     return f"{''.join(slices)}/{name}"
+
+
+def query(names: Sequence[str]) -> list[Unit]:
+    """Query systemd about units, and block until it responds. Raises Failure.
+
+    The agent has deadlines, so it uses `Systemctl.show` instead."""
+    found = read(programs.run("systemctl", *show(*names)))
+    if len(found) != len(names) or not found[-1].state:
+        raise Failure("systemd does not respond")
+    return found

@@ -44,6 +44,23 @@ def test_a_reboot_waits_for_jobs_and_inhibitors_and_keeps_dpkg_out(three_hosts):
     host.wait_for_reboot()
 
 
+@pytest.mark.parametrize("missing", ["systemd-logind", "dbus.socket dbus"])
+def test_a_reboot_waits_for_a_failing_query_but_not_for_a_missing_logind(three_hosts, missing):
+    host = three_hosts["node1"]
+    host.sh("systemctl enable raftd-reboot.timer; systemctl start systemd-logind")
+    host.sh("touch /run/reboot-required")
+    for program, queried in (("busctl", "logind"), ("systemctl", "systemd")):
+        host.sh(f"mkdir /run/{program}; ln -s /bin/false /run/{program}/{program}")
+        output = host.sh(f"PATH=/run/{program}:$PATH raftctl reboot --when-needed")
+        assert output.startswith(f"cannot query {queried}: {program} failed")
+    host.sh(f"systemctl mask {missing}")
+    host.power_off()
+    host.power_on()
+    host.until("raftctl status | grep 'any one node'")
+    host.run("systemd-run", "raftctl", "reboot", check=False)
+    host.wait_for_reboot()
+
+
 def test_a_run_is_lost_with_its_host_and_repeated_on_another(three_hosts):
     first, second, _ = three_hosts.values()
     start_job(first)

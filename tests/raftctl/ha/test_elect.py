@@ -284,8 +284,8 @@ def test_a_host_with_the_lock_knows_who_should_run_the_unit(
 
 
 def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:
-    queue.say(Held(), Status.WAITS)
+    queue.publish_status(Held(), Status.WAITS)
     assert store.written == []
-    queue.say(Held(), Status.RUNS)
+    queue.publish_status(Held(), Status.RUNS)
     ((put,),) = (each["then"] for each in store.written)
     assert (a2b_base64(put["put"]), put["lease"]) == (b"raftd/units/app.service/1", 1)

@@ -366,7 +366,7 @@ def test_systemd_is_told_to_ask_before_it_starts_a_service(
 ) -> None:
     """The suffix .service may be left out, as for systemctl."""
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
-    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: "loaded")
+    monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
     file = tmp_path / "backup.service.d" / "once.conf"
     assert raftctl("once", "--install", word, "--every", "20h").code == 0
     assert "raftctl once backup --every 20h ||" in file.read_text()
@@ -379,7 +379,7 @@ def test_systemd_is_told_to_ask_before_it_starts_a_service(
 def test_a_service_that_cannot_start_is_not_installed(
     raftctl: Raftctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, state: str, code: int
 ) -> None:
-    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: state)
+    monkeypatch.setattr(drop_in, "run", lambda *_, **__: state)
     assert raftctl("once", "--install", "backup", "--every", "20h").code == code
 
 

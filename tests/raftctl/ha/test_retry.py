@@ -72,7 +72,7 @@ def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
 
 def test_the_drop_in_has_the_retries_and_an_absolute_socket(raftctl, monkeypatch, tmp_path):
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/once.conf")
-    monkeypatch.setattr(drop_in, "_systemctl", lambda *_: "loaded")
+    monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
     monkeypatch.chdir(tmp_path)
     assert raftctl("--socket", "a b", *RETRY, "--install", "backup").code == 0
     command = f"'--socket={tmp_path}/a b' once backup --every 1h --retry 2 ||"

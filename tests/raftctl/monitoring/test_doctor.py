@@ -66,3 +66,20 @@ def test_without_a_daemon_it_checks_the_files(raftctl, tmp_path, monkeypatch):
     assert codes(raftctl) == ["data-damaged", "node-down"]
     monkeypatch.setattr("os.geteuid", lambda: 4242)
     assert codes(raftctl) == ["not-checked", "node-down"]
+
+
+@pytest.mark.system
+def test_the_data_is_not_locked_while_the_state_of_its_unit_is_unknown(
+    raftctl, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(sys, "argv", [sys.executable])
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr("raftd.ha.systemd.services._BOOTED", "/")
+    (tmp_path / "bin/systemctl").unlink()
+    (tmp_path / "bin/systemctl").symlink_to("/bin/false")
+    file, data = tmp_path / "etc/node1.toml", tmp_path / "data"
+    file.parent.mkdir()
+    file.write_text(f'data_dir = "{data}"\nsocket = "/run/s"\n[members]\nnode1 = "ipc:///run/p"')
+    (data / "wal").mkdir(parents=True)
+    (data / "wal/junk").touch()
+    assert codes(raftctl) == ["not-checked", "node-down"]

@@ -130,9 +130,7 @@ def host(tmp_path):
             patch.setattr(module, name, str(tmp_path / name))
         patch.setattr(files, "TOP", str(tmp_path))
         patch.setattr(Session, "call", fake.call)
-        patch.setattr(
-            drbd, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": fake.start})
-        )
+        patch.setattr(subprocess, "Popen", fake.start)
         patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
         patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
         patch.setattr(directory, "users_of", lambda _: [])
