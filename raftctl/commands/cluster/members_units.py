@@ -7,11 +7,12 @@ prevents the removal.
 
 from __future__ import annotations
 
+import sys
 import time
-from contextlib import suppress
 
 from raftd.client import calls
 from raftd.client.values import Put, Txn
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
@@ -29,10 +30,14 @@ Holders = dict[str, Candidate]
 
 def held_by(session: Session, node: str) -> Holders:
     """Return the services whose lock the node holds. This does not require a quorum."""
-    with suppress(Failure):
+    try:
         found = survey.units(session, stale=True)
-        return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
-    return {}
+    except Failure as failure:
+        if failure.code == ExitCode.NO_QUORUM:  # The node is overloaded or slow.
+            warning = f"warning: cannot determine which services run on {node}: {failure}"
+            print(f"raftctl: {clean(warning)}", file=sys.stderr)
+        return {}
+    return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
 
 
 def move_away(session: Session, node: str, units: Holders) -> Holders:

@@ -180,8 +180,8 @@ class StartBlockers:
     def _show_commands(self, service: str, wait: Wait) -> str:
         """Return a service's commands as `systemctl show` prints them. Each service needs its own
         call, because a command line can look like the end of a unit's output."""
-        names = ",".join(("ExecStartPre", "ExecStart", *_OTHER_FILES))
-        return Systemctl(self._host).run(wait, "show", f"--property={names}", "--", service)
+        names = ",".join(("Id", "ExecStartPre", "ExecStart", *_OTHER_FILES))
+        return Systemctl(self._host).query(wait, "show", f"--property={names}", "--", service)
 
     def _commands_in(self, shown: str) -> list[str]:
         """Return a service's command lines, and the text of those that are local scripts. Reading

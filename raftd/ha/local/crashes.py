@@ -66,7 +66,9 @@ class Crashes:
             self._due, self._query_ends = math.inf, now + TIMEOUT_S
             self._query = self._host.fork(JournalQuery(units, since_s))
         elif self._query is not None and (self._query.has_exited() or now >= self._query_ends):
-            self._seen = {each: self._seen.get(each, now) for each in crashed(self.close())}
+            known = () if self._query.status == 0 else self._seen  # a failed query refutes nothing
+            found = crashed(self.close()).union(known)
+            self._seen = {each: self._seen.get(each, now) for each in found}
 
     def close(self) -> str:
         """End the query of the journal, if there is one, and return its output."""

@@ -26,7 +26,7 @@ _FIELDS = (
     *(".Name", ".State.Running", ".HostConfig.CgroupParent", ".HostConfig.RestartPolicy.Name"),
     'index .Config.Labels "com.docker.compose.project"',
 )
-_INSPECT = 'docker ps --all --quiet | xargs -r docker inspect --format "$0" >&2'
+_INSPECT = 'ids=$(docker ps --all --quiet) && echo $ids | xargs -r docker inspect --format "$0" >&2'
 _NO_RESTART = {"", "no", "never"}
 
 
@@ -100,9 +100,12 @@ class ExternalWorkloads:
             self._inspection = self._host.fork(_inspect)
         inspection = self._inspection
         if inspection is None or inspection.has_exited() or now >= self._poll_at + RECHECK_S:
-            self._observed = [*containers(self._end_inspection(), self._slices)]
+            empty = f"nothing runs in {' or '.join(self._slices)}"
+            has_failed = inspection is not None and inspection.status != 0
+            known = [each for each in self._observed if each != empty] if has_failed else []
+            self._observed = [*containers(self._end_inspection(), self._slices)] or known
             if self._lacks_evidence(clients):
-                self._observed.append(f"nothing runs in {' or '.join(self._slices)}")
+                self._observed.append(empty)
             self._interval_s = min(
                 2 * self._interval_s, RECHECK_S if self._observed else RARE_POLL_S
             )

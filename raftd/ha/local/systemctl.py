@@ -29,12 +29,16 @@ class Systemctl:
             found = read(self.run(wait, *show(*names)))
             if len(found) == len(names) and found[-1].state:
                 return found
-            again = self._host.now() + CHANGING_S
-            while self._host.now() < again:
-                wait()
+            self._back_off(wait)
+
+    def query(self, wait: Wait, *words: str) -> str:
+        """Return the output of a query that always has some, retrying until systemd responds."""
+        while not (output := self.run(wait, *words)):
+            self._back_off(wait)
+        return output
 
     def run(self, wait: Wait, *words: str) -> str:
-        """Run systemctl with these arguments, and return its output."""
+        """Run systemctl with these arguments, and return its output, even if it fails."""
         command = self._host.begin(*words)
         try:
             while not command.has_exited():
@@ -42,3 +46,8 @@ class Systemctl:
         finally:
             output = command.close()
         return output
+
+    def _back_off(self, wait: Wait) -> None:
+        again = self._host.now() + CHANGING_S
+        while self._host.now() < again:
+            wait()

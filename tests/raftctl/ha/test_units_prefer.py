@@ -149,3 +149,10 @@ def test_a_unit_that_does_not_move_prevents_no_removal(
     assert (result.code, removals) == (0, ["node1"])
     stays = {"unit": "app.service", "node": "node1", "state": "runs"}
     assert json.loads(result.text)["units"] == [stays]
+
+
+def test_a_removal_warns_if_the_services_of_the_member_are_unknown(raftctl, daemon, removals):
+    daemon.answers["Locks"] = Error("io.raftd.Leases.Busy", {"reason": "too many calls"})
+    result = raftctl("members", "remove", "node1", "--dry-run")
+    assert result.code == 0
+    assert "cannot determine which services run on node1" in result.err

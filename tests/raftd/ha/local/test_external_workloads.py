@@ -175,3 +175,15 @@ def test_a_stop_command_is_known_by_its_environment_and_includes_its_descendants
             families.append({shell.pid, int(shell.stdout.readline())})
         for was_empty in (False, True):
             assert stop_commands(families[0] | families[1], was_empty=was_empty) == families[1]
+
+
+@pytest.mark.parametrize("status", [1, None])
+def test_a_failed_inspection_is_no_repair(status):
+    host = Host(listed=f"/a|true|{SLICE}|always|")
+    external = examine(WITH_SLICE, "docker compose up", host)
+    for _ in range(int(4 * RECHECK_S)):
+        external.poll("noon")
+        host.time += 1
+        if external.problems:
+            host.fork = lambda _: FakeProbe(status)
+    assert external.problems == ("the container a has the restart policy always",)

@@ -1,6 +1,7 @@
 """Sets with mounts and triggers, against a systemd that is a list of facts."""
 
 import random
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from raftd.ha.agent import start_blockers
 from raftd.ha.local import runner
 from raftd.ha.local.stopper import Stopper
+from raftd.ha.local.systemctl import Systemctl
 from tests.raftd.ha.agent.elections_host import FakeFiles
 from tests.raftd.ha.local.test_sets import APP, BOOT, IP, graph
 
@@ -25,6 +27,9 @@ class Systemd:
         found = graph(*self.facts)
         failed = {name for name in names if f"{name} has failed" in self.facts}
         return [found[n]._replace(state="failed") if n in failed else found[n] for n in names]
+
+    def query(self, wait, *words):
+        return self.run(wait, *words)
 
     def run(self, wait, *words):
         self.calls.append((words[0], words[-1]))
@@ -104,3 +109,13 @@ def test_the_dependency_that_prevented_a_start_is_identified(monkeypatch):
     assert running.failed_dependency(nothing) == ""
     systemd.facts.add("b.service has failed")
     assert running.failed_dependency(nothing) == "its dependency b.service has failed"
+
+
+def test_a_failed_query_is_not_a_service_without_programs(monkeypatch):
+    _, blockers = find_set(monkeypatch, Systemd(()))
+    outputs = ["", "", "ExecStart={ path=/bin/gone ; argv[]=x ; ignore_errors=no ; }"]
+    failing = Systemctl(SimpleNamespace(now=count().__next__))
+    failing.run = lambda *_: outputs.pop(0)
+    monkeypatch.setattr(start_blockers, "Systemctl", lambda _: failing)
+    blockers.check_files(nothing)
+    assert blockers.in_files == ("/bin/gone is missing",)
