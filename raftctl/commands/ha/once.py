@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from raftctl import child
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_jobs, complete_services
@@ -177,8 +178,6 @@ def _or_cannot_tell() -> Iterator[None]:
 
 
 def _run(job: Job, run: str, command: Sequence[str]) -> int:
-    from raftctl import child  # noqa: PLC0415 - systemd does not need it
-
     try:
         status = child.run(command)
     except Failure as failure:

@@ -6,6 +6,10 @@ The daemon is fake, but keeps the key of a job with its history. Time is virtual
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -396,3 +400,25 @@ def test_options_after_the_command_belong_to_it(
 ) -> None:
     assert raftctl(*words) == (0, b"", "")
     assert capfd.readouterr().out == "-o json -- -h\n"
+
+
+_UPGRADED_DURING_THE_CLAIM = """
+import sys
+from raftctl.cli import main
+
+def remove_modules(event, _):
+    if event == "socket.connect":
+        for name, module in sys.modules.items():
+            if name.startswith("raft"):
+                module.__path__ = []
+
+sys.addaudithook(remove_modules)
+sys.exit(main(["--timeout", "60", "once", "backup", "--every", "20h", "--", "echo", "it ran"]))
+"""
+
+
+def test_an_upgrade_during_the_claim_loses_no_run(daemon, store, clock):
+    clock.ms = time.time_ns() // 1_000_000
+    environment = os.environ | {"RAFTD_SOCKET": str(daemon.path)}
+    command = [sys.executable, "-c", _UPGRADED_DURING_THE_CLAIM]
+    assert subprocess.check_output(command, env=environment, text=True) == "it ran\n"
