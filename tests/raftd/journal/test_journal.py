@@ -139,6 +139,6 @@ def test_each_event_is_used_in_the_code() -> None:
     source = "".join(
         path.read_text()
         for path in (REPOSITORY / "raftd").rglob("*.py")
-        if path.name != "journal.py"
+        if path.parent.name != "journal"
     )
     assert [event for event in MESSAGE_IDS if f'"{event}"' not in source] == []
