@@ -22,6 +22,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.disk import adding, choosing
+from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import load, locked
 from raftd.ha.disk.directory import check_path
 from raftd.ha.disk.store import Store
@@ -203,10 +204,10 @@ def _changing(session: CommandSession, name: str) -> Iterator[tuple[Store, int]]
         )
     if os.geteuid() != 0:
         raise Failure("only root may change disks: use sudo", ExitCode.NOT_PERMITTED)
-    store = Store(session, name)
+    store = Store(session, name, Clock())
     store.read()
     try:
-        with locked(name) as lock:
+        with locked(name, store.clock) as lock:
             yield store, lock
     except OSError as error:
         raise Failure(f"{error}: correct the problem, and run the command again") from None

@@ -6,7 +6,6 @@ description of what will be lost to `confirm`, which raises an exception unless 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -17,6 +16,7 @@ from raftd.ha.base.formats import moment
 from raftd.ha.base.plain_files import remove as remove_file
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import directory, release
+from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import Drbd, run
 from raftd.ha.disk.store import Store
@@ -39,7 +39,7 @@ def create(store: Store, copy: Copy, lock: int) -> str:
     not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
     if copy.read_view().link == rules.DOWN:
         drbd.up()
-    if not copy.read_view().has_data and not _connects(copy):
+    if not copy.read_view().has_data and not _connects(copy, store.clock):
         refuse(
             f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
             f" and allow TCP port {copy.record.port} between the hosts"
@@ -59,7 +59,7 @@ def create(store: Store, copy: Copy, lock: int) -> str:
     directory.check_unused(path)
     drbd.up()
     store.write_current(record._replace(owners=directory.owners(path)), copy.node)
-    _force(copy)
+    _force(copy, store.clock)
     return f"imported {path} into {name}; `raftctl disks` shows the progress of the initial sync"
 
 
@@ -78,7 +78,7 @@ def use(store: Store, copy: Copy, confirm: Confirm) -> str:
     confirm(f"{loss} will be lost. Make sure that {peer} is powered off, or no longer uses {name}.")
     _check_usable(store, copy, record)  # The peer may have returned meanwhile.
     store.write_current(record, copy.node)
-    _force(copy)
+    _force(copy, store.clock)
     return f"the copy of {name} on {copy.node} is now the current one"
 
 
@@ -102,10 +102,10 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
         )
 
 
-def _force(copy: Copy) -> None:
+def _force(copy: Copy, clock: Clock) -> None:
     if not copy.read_view().primary:
         Drbd(copy).setup("primary", "--force")
-        release.demote(copy)
+        release.demote(copy, clock)
 
 
 def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
@@ -121,7 +121,7 @@ def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
     try:
         # DRBD forgets this flag after one connection, and when this host becomes primary.
         drbd.adm("connect", "--discard-my-data")
-        if not _connects(copy):
+        if not _connects(copy, store.clock):
             refuse(f"cannot connect to {peer}: check the replication link, and `journalctl -k`")
     finally:
         if copy.read_view().link == rules.CONNECTING:
@@ -207,8 +207,8 @@ def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
     return Disk(record, reports, store.cluster), status["node"], members
 
 
-def _connects(copy: Copy) -> bool:
-    end = time.monotonic() + CONNECT_S
-    while copy.read_view().link == rules.CONNECTING and time.monotonic() < end:
-        time.sleep(0.2)
+def _connects(copy: Copy, clock: Clock) -> bool:
+    end = clock.now() + CONNECT_S
+    while copy.read_view().link == rules.CONNECTING and clock.now() < end:
+        clock.sleep(0.2)
     return copy.read_view().is_connected

@@ -17,7 +17,6 @@ import fcntl
 import json
 import os
 import re
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
@@ -25,6 +24,7 @@ from typing import NamedTuple
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import numbers_in, remove, text_of
+from raftd.ha.disk.clock import Clock
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disk_rules import View
 from raftd.workloads.disks import Record, decode_record
@@ -114,21 +114,21 @@ def minors() -> dict[int, str]:
 
 
 @contextmanager
-def locked(name: str, wait_s: float = 30.0) -> Iterator[int]:
+def locked(name: str, clock: Clock, wait_s: float = 30.0) -> Iterator[int]:
     """Keep other processes from changing DRBD's state, and yield the lock's descriptor. Handlers
     must not take this lock, because its holder may be waiting for them. Raises Failure."""
     os.makedirs(RUN, exist_ok=True)
-    end = time.monotonic() + wait_s
+    end = clock.now() + wait_s
     with open(os.open(f"{RUN}/{name}.lock", os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
         while True:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
-                if time.monotonic() >= end:
+                if clock.now() >= end:
                     sentence = f"another command is changing {name}: try again when it has finished"
                     raise Failure(sentence, ExitCode.REFUSED) from None
-                time.sleep(0.1)
+                clock.sleep(0.1)
         yield file.fileno()
 
 

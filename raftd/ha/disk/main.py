@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import sys
 import syslog
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
 from raftd.ha.base.failure import Failure
+from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy, load, locked
 from raftd.ha.disk.store import Store
 from raftd.workloads import disk_rules as rules
@@ -24,10 +24,12 @@ _FENCE_S, _RESYNC_S, _PROMOTE_S = 8.0, 3.0, 20.0
 
 
 def main(words: Sequence[str]) -> int:
-    actions: dict[str, Callable[[Copy], None]] = {
-        "fence-peer": lambda copy: _handle(copy, rules.fence_peer, _FENCE_S),
-        "before-resync-source": lambda copy: _handle(copy, rules.before_resync, _RESYNC_S),
-        "split-brain": lambda copy: copy.mark("diverged"),
+    actions: dict[str, Callable[[Copy, Clock], None]] = {
+        "fence-peer": lambda copy, clock: _handle(copy, clock, rules.fence_peer, _FENCE_S),
+        "before-resync-source": lambda copy, clock: _handle(
+            copy, clock, rules.before_resync, _RESYNC_S
+        ),
+        "split-brain": lambda copy, _: copy.mark("diverged"),
         "promote": _promote,
         "demote": _demote,
         "replica": _replica,
@@ -37,7 +39,7 @@ def main(words: Sequence[str]) -> int:
         return _FAILED
     action, name = words
     try:
-        actions[action](load(name))
+        actions[action](load(name), Clock())
     except (Failure, OSError) as error:
         syslog.openlog("raftd-disk")  # The kernel discards a handler's output.
         syslog.syslog(syslog.LOG_WARNING, f"{action} failed for the disk {name}: {error}")
@@ -45,30 +47,30 @@ def main(words: Sequence[str]) -> int:
     return _PEER_IS_OUTDATED if action == "fence-peer" else 0
 
 
-def _insist(seconds: float, is_allowed: Callable[[], bool]) -> None:
+def _insist(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None:
     """Retry `is_allowed` while it raises Failure. Raise Failure unless it returns True in time."""
-    end = time.monotonic() + seconds
+    end = clock.now() + seconds
     while True:
         try:
             if is_allowed():
                 return
             break
         except Failure:
-            if time.monotonic() >= end:
+            if clock.now() >= end:
                 raise
-            time.sleep(0.2)
+            clock.sleep(0.2)
     raise Failure("this copy is not known to be current: run `raftctl disks`")
 
 
-def _handle(copy: Copy, rule: rules.Rule, seconds: float) -> None:
-    store = Store.of(copy)
-    _insist(seconds, lambda: store.decide(copy, rule)[0])
+def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
+    store = Store.of(copy, clock)
+    _insist(clock, seconds, lambda: store.decide(copy, rule)[0])
 
 
-def _promote(copy: Copy) -> None:
+def _promote(copy: Copy, clock: Clock) -> None:
     from raftd.ha.disk.drbd import Drbd
 
-    store, drbd = Store.of(copy), Drbd(copy)
+    store, drbd = Store.of(copy, clock), Drbd(copy)
     was_missing = False
 
     def become_primary() -> bool:
@@ -79,22 +81,22 @@ def _promote(copy: Copy) -> None:
             drbd.setup("primary")  # This fails while the peer is still primary.
         return is_allowed
 
-    with locked(copy.name):
+    with locked(copy.name, clock):
         if problem := drbd.problem():
             raise Failure(f"{problem}: run `raftctl doctor`")
-        _insist(_PROMOTE_S, become_primary)
+        _insist(clock, _PROMOTE_S, become_primary)
         rule = partial(rules.after_promotion, was_missing=was_missing)
-        _insist(_FENCE_S, lambda: store.decide(copy, rule)[0])
+        _insist(clock, _FENCE_S, lambda: store.decide(copy, rule)[0])
 
 
-def _demote(copy: Copy) -> None:
+def _demote(copy: Copy, clock: Clock) -> None:
     from raftd.ha.disk.release import demote
 
-    demote(copy)
+    demote(copy, clock)
 
 
-def _replica(copy: Copy) -> None:
+def _replica(copy: Copy, clock: Clock) -> None:
     from raftd.ha.disk.replica import Replica
     from raftd.ha.local.host import Host
 
-    Replica(copy, Store.of(copy), Host()).run()
+    Replica(copy, Store.of(copy, clock), Host()).run()

@@ -7,12 +7,12 @@ from __future__ import annotations
 import os
 import signal
 import struct
-import time
 from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
+from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import Drbd, run
 from raftd.workloads import disk_rules as rules
@@ -21,7 +21,7 @@ _ATTEMPTS = 20
 _AT_STATX_DONT_SYNC = 0x4000
 
 
-def demote(copy: Copy) -> None:
+def demote(copy: Copy, clock: Clock) -> None:
     """Make this host secondary. Kill the processes that keep the disk busy, because the peer cannot
     take over until they have exited. Raises Failure."""
     for attempt in range(1, _ATTEMPTS + 1):
@@ -36,7 +36,7 @@ def demote(copy: Copy) -> None:
             if attempt == _ATTEMPTS:
                 raise
             kill_users(DRBD_MAJOR, copy.minor)
-            time.sleep(0.1)
+            clock.sleep(0.1)
             for device, directory in reversed(mounts()):
                 if device == f"{DRBD_MAJOR}:{copy.minor}":
                     with suppress(Failure):

@@ -47,6 +47,7 @@ class Replica:
         self._copy = copy
         self._store = store
         self._host = host
+        self._clock = store.clock
         self._unit = disks.unit_of(copy.name)
         self._disk = Disk(copy.record, {}, "")
         """The record as it was last read. `cluster` is empty until then."""
@@ -70,8 +71,8 @@ class Replica:
     def _pause(self) -> None:
         host, view = self._host, self._report.view
         is_idle = view.is_good and view.is_peer_good and len(self._disk.record.current) == 2
-        end = host.now() + (IDLE_S if is_idle else 2 * POLL_S)
-        while not host.must_exit and host.now() < end:
+        end = self._clock.now() + (IDLE_S if is_idle else 2 * POLL_S)
+        while not host.must_exit and self._clock.now() < end:
             if not host.pause(POLL_S) and self._copy.read_view() != view:
                 return
 
@@ -106,14 +107,14 @@ class Replica:
             self._errors[what] = str(error)
 
     def _is_due(self, task: object, interval_s: float) -> bool:
-        if is_due := self._host.now() >= self._due.get(task, 0.0):
-            self._due[task] = self._host.now() + interval_s
+        if is_due := self._clock.now() >= self._due.get(task, 0.0):
+            self._due[task] = self._clock.now() + interval_s
         return is_due
 
     # ---- DRBD
 
     def _repair(self, listing: Listing | None, view: View) -> None:
-        copy, now = self._copy, self._host.now()
+        copy, now = self._copy, self._clock.now()
         self._frozen_at = min(self._frozen_at, now) if view.frozen else math.inf
         if view.is_connected:
             copy.unmark("diverged", "abandoned", "intact")
@@ -124,18 +125,18 @@ class Replica:
             release.abandon(copy, self._kill_sets)
         has_no_data = not view.is_good and not view.is_connected
         if view.primary and not view.frozen and self._is_stopped():
-            with locked(copy.name, 0):  # systemd tries the demotion only once.
+            with locked(copy.name, self._clock, 0):  # systemd tries the demotion only once.
                 if self._is_stopped():
-                    release.demote(copy)
+                    release.demote(copy, self._clock)
         elif repair in {Repair.ABANDON, Repair.STOP} or (view.primary and has_no_data):
             run("systemctl", "stop", "--no-block", self._unit)
         elif repair is not None:
-            with locked(copy.name, 0):
+            with locked(copy.name, self._clock, 0):
                 if copy.read_view() == view:
                     self._reconfigure(repair, listing, view)
 
     def _reconfigure(self, repair: Repair, listing: Listing | None, view: View) -> None:
-        copy, drbd, now = self._copy, Drbd(self._copy), self._host.now()
+        copy, drbd, now = self._copy, Drbd(self._copy), self._clock.now()
         if repair is Repair.TAKE_DOWN:
             drbd.down()
             # Each failure of an unreliable disk stalls the primary, so retries back off.

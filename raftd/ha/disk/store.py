@@ -5,7 +5,6 @@ Writes stall while a handler starts, so this module does not load the typed clie
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from raftd.client.protocol import KV, NODE
@@ -13,6 +12,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster.encoding import from_wire, wire
 from raftd.ha.cluster.session import Session
+from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.workloads import disks
 from raftd.workloads.disk_rules import Rule
@@ -25,7 +25,8 @@ _TIMEOUT_S = 3.0
 class Store:
     """All methods raise Failure."""
 
-    def __init__(self, session: Session, name: str) -> None:
+    def __init__(self, session: Session, name: str, clock: Clock) -> None:
+        self.clock = clock
         self.session = session
         self.name = name
         self.cluster = ""
@@ -34,10 +35,10 @@ class Store:
         self._unchanged: dict[str, object] = {}
 
     @staticmethod
-    def of(copy: Copy) -> Store:
+    def of(copy: Copy, clock: Clock) -> Store:
         session = Session()
         session.socket, session.timeout = copy.socket, _TIMEOUT_S
-        return Store(session, copy.name)
+        return Store(session, copy.name, clock)
 
     def call(self, method: str, *, changes: bool = False, **parameters: object) -> dict[str, Any]:
         parameters.setdefault("timeout_ms", self.session.timeout_ms)
@@ -81,7 +82,7 @@ class Store:
 
     def write_current(self, record: Record, *hosts: str) -> Record:
         """Write the record with `hosts` as its list of current copies, and return it."""
-        record = record.with_current(hosts, self.cluster, int(time.time() * 1000))
+        record = record.with_current(hosts, self.cluster, self.clock.unix_ms())
         self.write(record)
         return record
 

@@ -103,7 +103,7 @@ def test_use_refuses_if_the_peer_returns_during_the_confirmation(host):
         host.put("raftd/replicas/shop/node2", disks.encode(disks.Report(ALONE)))
 
     with pytest.raises(Failure, match="node2 has the current copy"):
-        choosing.use(Store.of(host.copy), host.copy, confirm)
+        choosing.use(Store.of(host.copy, host.clock), host.copy, confirm)
     assert (host.current, host.commands) == (PEER, [])
 
 
@@ -159,8 +159,8 @@ def test_a_promotion_fails_if_the_record_has_changed_meanwhile(host, change):
 
 
 def run_replica(host, seconds):
-    system = SimpleNamespace(now=lambda: host.now, log=print, report_status=print)
-    replica = Replica(host.copy, Store.of(host.copy), system)
+    system = SimpleNamespace(log=print, report_status=print)
+    replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
     for _ in range(seconds):
         replica.step()
         host.sleep(1)

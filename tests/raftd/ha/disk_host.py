@@ -9,8 +9,8 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.cluster.session import Session
-from raftd.ha.disk import choosing, directory, drbd, release
 from raftd.ha.disk import copy as copies
+from raftd.ha.disk import directory, drbd, release
 from raftd.ha.local import files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -40,6 +40,9 @@ def random_view(choose):
 class DiskHost:
     def __init__(self, top):
         self.top, self.now = top, 1000.0
+        self.clock = SimpleNamespace(
+            now=lambda: self.now, sleep=self.sleep, unix_ms=lambda: canned.NOW_MS
+        )
         self.items, self.revision = {}, 0
         self.has_quorum = True
         self.is_peer_running = False
@@ -135,9 +138,8 @@ def host(tmp_path):
         patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
         patch.setattr(directory, "users_of", lambda _: [])
         patch.setattr(directory, "owners", lambda _: ())
-        patch.setattr(choosing, "CONNECT_S", 0)
-        clock = SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep)
-        patch.setattr("raftd.ha.disk.main.time", clock)
+        for entry_point in ("raftd.ha.disk.main", "raftctl.commands.ha.disks"):
+            patch.setattr(f"{entry_point}.Clock", lambda: fake.clock)
         patch.setattr("os.fsync", lambda _: None)
         patch.setattr("os.geteuid", lambda: 0)
         patch.setattr("syslog.syslog", lambda *_: None)
