@@ -12,7 +12,7 @@ A request takes this path:
 
 Modules by job:
 
-    Dispatch      port, method, methods, call, gate (limits concurrent large writes)
+    Dispatch      port, port_interface, method, methods, call, gate (limits concurrent large writes)
     Wire formats  grpc, gateway (JSON), json_form, messages (protobuf classes), status (errors)
     Access        admission (TLS and the client list), callers (tokens), auth (logins),
                   attempts (rate limit for passwords)

@@ -12,7 +12,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import trio
 
@@ -22,14 +22,12 @@ from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind, Method
+from raftd.etcd.port_interface import PortInterface
 from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
 from raftd.http.output import Pieces
 from raftd.scheduler.crowd import Signal
 from raftd.scheduler.future import Future
-
-if TYPE_CHECKING:
-    from raftd.etcd.port import Port
 
 log = logging.getLogger("raftd.etcd")
 
@@ -64,7 +62,9 @@ class Call(ABC):
     on_done: Callable[[], object] | None = None
     """Releases the call's share of the `Gate`. None if the call holds none."""
 
-    def __init__(self, port: Port, exchange: Exchange, method: Method, caller: Caller) -> None:
+    def __init__(
+        self, port: PortInterface[Call], exchange: Exchange, method: Method, caller: Caller
+    ) -> None:
         self.port = port
         self.api = port.api
         self.exchange = exchange

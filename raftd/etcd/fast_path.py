@@ -10,20 +10,17 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from raftd.api.base.access import Action, Caller, check
 from raftd.etcd import responses
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.operations import assign_of, condition_of
+from raftd.etcd.port_interface import PortInterface
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Changed, Select, Transaction
 from raftd.state_machine.kv.intervals import HIDDEN
 from raftd.state_machine.kv.queries import Rows, Transacted
-
-if TYPE_CHECKING:
-    from raftd.etcd.port import Port
 
 MAX_GETS = 512
 """The limit on gets in flight, because all their responses may be built in one event loop turn."""
@@ -36,7 +33,7 @@ _Gets = list[tuple[Call, bytes]]
 class FastPath:
     """The fast path. `get`, `put` and `txn` return False, without side effects, to decline."""
 
-    def __init__(self, port: Port, long_get: Callable[[Call, Select], None]) -> None:
+    def __init__(self, port: PortInterface[Call], long_get: Callable[[Call, Select], None]) -> None:
         self._port = port
         self._intervals = port.api.intervals
         self._endpoints = port.api.endpoints

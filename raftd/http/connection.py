@@ -12,19 +12,20 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Protocol
+from typing import Any, Protocol
 
 import msgspec
 import trio
 
-from raftd.http.exchange import EXCHANGE_BYTES, Exchange
+from raftd.api.base.budget import Budget
+from raftd.http.client_tls import ClientTls
+from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.turns import Owner
-
-if TYPE_CHECKING:
-    from raftd.http.listener import Listener
 
 log = logging.getLogger("raftd.http")
 
+EXCHANGE_BYTES = 8 << 10
+"""The fixed cost of an exchange in the memory budget, excluding its headers and bodies."""
 READ_BYTES = 16 << 10
 """The largest TLS record. With less, OpenSSL would buffer bytes that epoll does not report."""
 WRITE_BYTES = 128 << 10
@@ -78,16 +79,38 @@ class Session(Protocol):
     def close(self) -> None: ...
 
 
+class _Exchange(Protocol):
+    """What a connection uses of an `Exchange`."""
+
+    @property
+    def has_room(self) -> bool: ...
+    def tell(self, handler: Callable[[Any], object]) -> None: ...
+
+
+class _Listener(Protocol):
+    """What a connection uses of its `Listener`."""
+
+    scheduler: Scheduler
+    budget: Budget[Connection]
+    handler: Callable[[Any], object]
+
+    @property
+    def tls(self) -> ClientTls: ...
+    def establish(self, connection: Connection, *, http2: bool) -> Session: ...
+    def forget(self, connection: Connection) -> None: ...
+    def refused(self, client: Client, error: OSError) -> None: ...
+
+
 class Connection:
-    def __init__(self, listener: Listener, sock: socket.socket, client: Client) -> None:
+    def __init__(self, listener: _Listener, sock: socket.socket, client: Client) -> None:
         self.client = client
         self.owner = Owner("", hash(client.host))
         self.scheduler = listener.scheduler
         self.limits = listener.budget.limits
         self.poller = listener.budget.poller
-        self.news: dict[Exchange, None] = {}
+        self.news: dict[_Exchange, None] = {}
         """Exchanges with input that their handlers have not seen."""
-        self.cramped: dict[Exchange, list[Callable[[], None]]] = {}
+        self.cramped: dict[_Exchange, list[Callable[[], None]]] = {}
         """For each exchange, the callbacks that are waiting for room in its response."""
         self.unsent = 0
         self._listener = listener

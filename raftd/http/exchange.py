@@ -10,20 +10,15 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from raftd.api.base.limits import LITTLE
+from raftd.http.connection import Connection
 from raftd.http.output import Pieces
-
-if TYPE_CHECKING:
-    from raftd.http.connection import Connection
 
 Headers = tuple[tuple[bytes, bytes], ...]
 """Names are in lower case."""
 TEXT: Headers = ((b"content-type", b"text/plain; charset=utf-8"),)
 MAX_HEADER_BYTES = 16 << 10
-EXCHANGE_BYTES = 8 << 10
-"""The fixed cost of an exchange in the memory budget, excluding its headers and bodies."""
 BRIEF_BYTES = 2 << 10
 """EXCHANGE_BYTES already covers a response of this size. See `respond_briefly`."""
 ROOM_BYTES = 256 << 10

@@ -10,8 +10,8 @@ from typing import cast
 
 import h11
 
-from raftd.http.connection import READ_BYTES, WRITE_BYTES, Connection
-from raftd.http.exchange import EXCHANGE_BYTES, MAX_HEADER_BYTES, NO_MEMORY, TEXT, Exchange, Headers
+from raftd.http.connection import EXCHANGE_BYTES, READ_BYTES, WRITE_BYTES, Connection
+from raftd.http.exchange import MAX_HEADER_BYTES, NO_MEMORY, TEXT, Exchange, Headers
 from raftd.http.output import Output, Pieces
 
 

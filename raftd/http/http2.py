@@ -17,8 +17,8 @@ from functools import partial
 from typing import Any
 
 from raftd.http import nghttp2
-from raftd.http.connection import WRITE_BYTES, Connection
-from raftd.http.exchange import EXCHANGE_BYTES, MAX_HEADER_BYTES
+from raftd.http.connection import EXCHANGE_BYTES, WRITE_BYTES, Connection
+from raftd.http.exchange import MAX_HEADER_BYTES
 from raftd.http.stream import Stream
 
 LARGE_STREAMS = 8

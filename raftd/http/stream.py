@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
-from ctypes import byref
-from typing import TYPE_CHECKING, Any
+from ctypes import byref, c_void_p
+from typing import Any, Protocol
 
 from raftd.http import nghttp2
 from raftd.http.exchange import Exchange, Headers
 from raftd.http.output import Output, Pieces
 
-if TYPE_CHECKING:
-    from raftd.http.http2 import Http2
-
 _NO_OUTPUT = Output()
 """The placeholder shared by all streams that have not begun a response. It stays empty."""
+
+
+class _Session(Protocol):
+    """What a stream uses of its `Http2` session."""
+
+    pointer: c_void_p
+    streams: dict[int, Stream]
+    owed: dict[Stream, None]
+
+    def answered(self, stream: Stream) -> None: ...
 
 
 class Stream(Exchange):
     """`Http2.open` sets `session` and `id`."""
 
-    session: Http2
+    session: _Session
     id: int
     output = _NO_OUTPUT
     brief = b""
@@ -86,7 +93,7 @@ class Stream(Exchange):
 
 
 def _read(
-    _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: Http2
+    _: int, stream_id: int, buffer: int, most: int, flags: Any, _source: int, session: _Session
 ) -> int:
     """Copy response data into the library's buffer. As a C callback, this must not raise."""
     stream = session.streams[stream_id]

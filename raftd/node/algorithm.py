@@ -19,9 +19,9 @@ from raftd.raft.messages import (
     RequestVoteRequest,
     TimeoutNowRequest,
 )
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Raft
 from raftd.raft.read_index import Witness
-from raftd.raft.state import SnapshotMetadata
 from raftd.raft.update import Update
 from raftd.raft.view import View
 from raftd.scheduler.scheduler import Call, Scheduler

@@ -18,7 +18,7 @@ from raftd.node.applying.snapshots import Snapshots
 from raftd.node.core import Core
 from raftd.node.health import STALLED
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.raft.update import Update
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer

@@ -24,7 +24,7 @@ from raftd.node.applying import restoring
 from raftd.offline import founding, offline, origin
 from raftd.offline.origin import Skipped
 from raftd.offline.stopped import Stopped
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.state_machine import database, errors, formats
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.replay import Read, replay

@@ -22,7 +22,7 @@ from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.setup.output import say_tokens
 from raftd.state_machine import database
 from raftd.state_machine.kv import leases

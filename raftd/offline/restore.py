@@ -21,7 +21,7 @@ from raftd.offline import founding, offline
 from raftd.offline.sources import open_source
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.setup import hosts, new_file
 from raftd.setup.output import say_tokens
 from raftd.storage.backup import Backup

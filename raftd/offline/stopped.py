@@ -14,7 +14,7 @@ from typing import Self
 import msgspec
 
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.kv.tables import KeyValueTables

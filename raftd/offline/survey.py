@@ -14,7 +14,7 @@ import msgspec
 
 from raftd.offline.overlay import Overlay
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage import snapshots
 from raftd.storage.directory import Directory, NodeDocument
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, storage_errors

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from raftd.raft.messages import InstallSnapshotRequest, InstallSnapshotResponse
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.progress import SNAPSHOT, Progress
 from raftd.raft.roles import become_follower
-from raftd.raft.state import LEADER, Role, SnapshotMetadata, State
+from raftd.raft.state import LEADER, Role, State
 from raftd.raft.update import SnapshotChunk
 
 # ---- the leader

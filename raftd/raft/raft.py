@@ -36,19 +36,11 @@ from raftd.raft.messages import (
     TimeoutNowRequest,
     TimeoutNowResponse,
 )
+from raftd.raft.persistent import Recovered, SnapshotMetadata
 from raftd.raft.progress import SNAPSHOT
 from raftd.raft.read_index import Witness
 from raftd.raft.roles import become_follower
-from raftd.raft.state import (
-    LEADER,
-    Encode,
-    Recovered,
-    Role,
-    Settings,
-    SnapshotMetadata,
-    State,
-    Transfer,
-)
+from raftd.raft.state import LEADER, Encode, Role, Settings, State, Transfer
 from raftd.raft.update import Update
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ import msgspec
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType, Log
 from raftd.raft.messages import Message, Request, Response
+from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 from raftd.raft.progress import Progress
 from raftd.raft.update import EntriesWanted, Note, Outgoing, ReadReady, SnapshotChunk
 
@@ -34,43 +35,6 @@ class Role(enum.Enum):
 
 LEADER = Role.LEADER
 """Used in hot paths: with Python 3.11, each `Role.LEADER` costs 0.1 us."""
-
-
-class HardState(msgspec.Struct, frozen=True):
-    """What every server must remember besides the log (Figure 2). `voted_for` is a name."""
-
-    current_term: int = 0
-    voted_for: str | None = None
-
-
-class SnapshotMetadata(msgspec.Struct, frozen=True):
-    """Describes a snapshot. It replaces the log up to and including `last_included_index`.
-
-    Index 0, with the initial members, means that there is no snapshot: the log starts at index 1.
-    `size` is in bytes, `checksum` the hex SHA-256 of the snapshot's bytes.
-    """
-
-    last_included_index: int
-    last_included_term: int
-    configuration: Configuration
-    size: int = 0
-    checksum: str = ""
-
-
-class Recovered(msgspec.Struct, frozen=True):
-    """What a node finds on its disk when it starts.
-
-    `term_runs` lists (first index, term) for each run of entries with equal terms, for the whole
-    log after the snapshot. `configurations` lists (index, configuration) of its CONFIGURATION
-    entries. `tail` contains the newest entries up to `last_index`, as far as memory allows.
-    """
-
-    hard_state: HardState
-    snapshot: SnapshotMetadata
-    last_index: int
-    term_runs: tuple[tuple[int, int], ...] = ()
-    configurations: tuple[tuple[int, Configuration], ...] = ()
-    tail: tuple[Entry, ...] = ()
 
 
 class Settings(msgspec.Struct, frozen=True):

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from raftd.raft.log import Entry
 from raftd.raft.messages import InstallSnapshotRequest, Message
-
-if TYPE_CHECKING:
-    from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 
 
 class Note(msgspec.Struct, frozen=True):

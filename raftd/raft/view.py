@@ -10,8 +10,9 @@ from typing import Protocol
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.progress import Progress
-from raftd.raft.state import Role, Settings, SnapshotMetadata, Transfer
+from raftd.raft.state import Role, Settings, Transfer
 
 
 class LogView(Protocol):

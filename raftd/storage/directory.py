@@ -31,7 +31,7 @@ from pathlib import Path
 import msgspec
 
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage import document
 from raftd.storage.errors import DirectoryDamaged, DirectoryLocked, DirectoryMismatch
 from raftd.storage.files import PRIVATE, Files, naming

@@ -23,7 +23,7 @@ import msgspec
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage.change import Change, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
 from raftd.storage.directory import (

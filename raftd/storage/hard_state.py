@@ -31,7 +31,7 @@ import struct
 from pathlib import Path
 from zlib import crc32
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.document import remove_if_there
 from raftd.storage.errors import (
     DirectoryDamaged,

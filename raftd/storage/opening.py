@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.raft.state import HardState, Recovered, SnapshotMetadata
+from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 from raftd.storage.directory import (
     Directory,
     Identity,

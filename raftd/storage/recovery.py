@@ -22,7 +22,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch
 from raftd.storage.files import Files, naming
 from raftd.storage.replay import Replay

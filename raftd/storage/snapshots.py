@@ -24,7 +24,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage import document
 from raftd.storage.errors import DirectoryDamaged, DiskFull, SnapshotRejected, is_full
 from raftd.storage.files import Files

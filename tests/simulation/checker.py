@@ -28,7 +28,8 @@ from typing import TYPE_CHECKING
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.membership import must_step_down
-from raftd.raft.state import HardState, Recovered, Role
+from raftd.raft.persistent import HardState, Recovered
+from raftd.raft.state import Role
 from raftd.raft.update import Update
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.wire import record

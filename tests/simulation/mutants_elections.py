@@ -14,8 +14,9 @@ from raftd.raft import (
     roles,
 )
 from raftd.raft.messages import RequestVoteResponse
+from raftd.raft.persistent import HardState
 from raftd.raft.progress import Progress
-from raftd.raft.state import NO_ROUND, HardState, PendingRead, Role, State, Transfer
+from raftd.raft.state import NO_ROUND, PendingRead, Role, State, Transfer
 from raftd.raft.update import ReadReady
 from tests.simulation import stories
 from tests.simulation.mutations import mutation

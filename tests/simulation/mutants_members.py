@@ -7,7 +7,8 @@ from typing import Any
 
 from raftd.raft import append_entries, changes, membership, quorum, raft
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import SnapshotMetadata, State
+from raftd.raft.persistent import SnapshotMetadata
+from raftd.raft.state import State
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage import document, hard_state, snapshots, wal
 from raftd.storage.disk import Disk, DiskFull, Files
 from raftd.storage.hard_state import HardStateFile

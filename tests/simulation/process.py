@@ -19,7 +19,8 @@ import trio
 from raftd.node.node import Node
 from raftd.raft.log import Entry
 from raftd.raft.messages import AppendEntriesResponse
-from raftd.raft.state import HardState, Role, SnapshotMetadata, State
+from raftd.raft.persistent import HardState, SnapshotMetadata
+from raftd.raft.state import Role, State
 from raftd.raft.update import Outgoing, Update
 from raftd.scheduler.future import Future
 from raftd.state_machine.replay import ID_IN_RECORD

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftd.raft.state import HardState, Recovered, SnapshotMetadata
+from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 from tests.simulation.host import Host
 from tests.simulation.shadow import ShadowLog, terms_of
 from tests.simulation.violation import Violation

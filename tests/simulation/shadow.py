@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState, Recovered, SnapshotMetadata
+from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 
 
 class ShadowLog:

@@ -10,15 +10,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any, Generic, Protocol, TypeVar
 
 from raftd.api.kv.revisions import Change, Encode, changes_of
 from raftd.state_machine.kv import intervals
 from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
 from raftd.state_machine.kv.queries import Followed, Scope
-
-if TYPE_CHECKING:
-    from raftd.api.kv.watches import Watch
 
 MAX_PASSED_BYTES = 512 << 10
 """The most bytes of changes to encode in one turn of the event loop. Any remaining watchers are
@@ -28,22 +25,35 @@ Watched = tuple[bytes, bool]
 """A key, and whether it is a prefix."""
 
 
-class Audience:
+class Watcher(Protocol):
+    """What the index uses of a `Watch`."""
+
+    watched: Watched
+    scope: Scope | None
+    encode: Encode
+
+    def pass_on(self, first: int, last: int, encoded: list[Any] | None) -> None: ...
+
+
+W = TypeVar("W", bound=Watcher)
+
+
+class Audience(Generic[W]):
     def __init__(self) -> None:
-        self._watches: dict[Watched, dict[Scope | None, dict[Watch, None]]] = {}
+        self._watches: dict[Watched, dict[Scope | None, dict[W, None]]] = {}
 
     def __len__(self) -> int:
         return len(self._watches)
 
-    def __iter__(self) -> Iterator[Watch]:
+    def __iter__(self) -> Iterator[W]:
         for scopes in self._watches.values():
             for watches in scopes.values():
                 yield from watches
 
-    def add(self, watch: Watch) -> None:
+    def add(self, watch: W) -> None:
         self._watches.setdefault(watch.watched, {}).setdefault(watch.scope, {})[watch] = None
 
-    def remove(self, watch: Watch) -> None:
+    def remove(self, watch: W) -> None:
         scopes = self._watches[watch.watched]
         del scopes[watch.scope][watch]
         if not scopes[watch.scope]:
@@ -76,7 +86,7 @@ class Audience:
 
     def _groups(
         self, keys: list[bytes]
-    ) -> Iterator[tuple[Scope | None, Iterable[Watch], list[tuple[int, int]]]]:
+    ) -> Iterator[tuple[Scope | None, Iterable[W], list[tuple[int, int]]]]:
         """Yield each group of watchers that see the same slices of these sorted keys."""
         for watched, run in self._who_watch(keys).items():
             for scope, watches in self._watches[watched].items():
@@ -101,7 +111,7 @@ class Audience:
         return found
 
 
-def _send(changes: list[Change], watches: Iterable[Watch]) -> None:
+def _send(changes: list[Change], watches: Iterable[Watcher]) -> None:
     first, last = changes[0].revision, changes[-1].revision
     encoded: dict[Encode, list[Any]] = {}
     for watch in watches:

@@ -65,7 +65,7 @@ def reader_of(caller: Caller) -> Reader:
 class Watches:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._watches = Audience()
+        self._watches: Audience[Watch] = Audience()
         self.reporting: dict[Watch, None] = {}
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()

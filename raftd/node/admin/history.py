@@ -14,7 +14,7 @@ from raftd.node.admin.reports import SnapshotInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay

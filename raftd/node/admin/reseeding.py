@@ -20,8 +20,9 @@ from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import ask, attempt
 from raftd.raft.log import EntryType
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Busy, NotLeader
-from raftd.raft.state import Role, SnapshotMetadata
+from raftd.raft.state import Role
 from raftd.scheduler.future import Future
 from raftd.storage.disk import SnapshotReader, StorageError
 from raftd.wire.client_messages import FetchRequest, FetchResponse

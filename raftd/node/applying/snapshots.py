@@ -14,8 +14,8 @@ from raftd.node.applying import restoring
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.raft.messages import InstallSnapshotRequest
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.progress import Mode
-from raftd.raft.state import SnapshotMetadata
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DiskFull, SnapshotRejected, StorageFailed

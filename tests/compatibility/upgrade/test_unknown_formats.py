@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from raftd.cli import cli
 from raftd.offline import founding
 from raftd.raft.log import EntryType
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.state_machine.state_machine import Command, encode_command
 from raftd.storage.backup import Backup
 from raftd.storage.disk import Disk

@@ -16,7 +16,7 @@ import trio
 from raftd.config.config import Config
 from raftd.daemon import daemon, process
 from raftd.exit_status import ExitStatus
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.state_machine.kv.commands import Put, encode
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed

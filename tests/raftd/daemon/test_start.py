@@ -13,7 +13,7 @@ from raftd.daemon import daemon
 from raftd.exit_status import ExitStatus
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.state_machine.kv.commands import Put, encode
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed

@@ -7,7 +7,8 @@ import trio.testing
 from h2.errors import ErrorCodes
 from hyperframe.frame import ContinuationFrame, HeadersFrame, PingFrame, RstStreamFrame
 
-from raftd.http.exchange import EXCHANGE_BYTES, TEXT
+from raftd.http.connection import EXCHANGE_BYTES
+from raftd.http.exchange import TEXT
 from tests.raftd.http.wire import MiB, Server, Streams, damaged, pass_time
 
 GET = b"\x82\x86\x84\x01\x01x"

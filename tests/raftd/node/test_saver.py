@@ -13,7 +13,7 @@ import trio.testing
 from raftd.node.saver import Saver
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.raft.update import Update
 from tests.raftd.node.core import core
 from tests.raftd.raft.durable import log_of

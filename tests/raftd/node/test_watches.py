@@ -19,7 +19,7 @@ from raftd.api.kv.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watche
 from raftd.errors import Busy, Trimmed
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.scheduler.future import Future
 from raftd.state_machine import database
 from raftd.state_machine.kv import history, leases

@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from raftd.cli import cli
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.replay import committed
 from raftd.state_machine.sqlite import SqliteState

@@ -9,7 +9,7 @@ import pytest
 
 from raftd.offline import stopped
 from raftd.offline.stopped import new_identity, seed
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.directory import node_in
 from raftd.storage.disk import DirectoryMismatch
 from tests.raftd.storage.node import CLUSTER, View, metadata, open_disk, view

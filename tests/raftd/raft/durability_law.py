@@ -21,7 +21,7 @@ from raftd.raft.messages import (
     TimeoutNowRequest,
     TimeoutNowResponse,
 )
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.raft.update import Outgoing
 
 

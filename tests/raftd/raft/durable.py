@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.state import HardState, Recovered, SnapshotMetadata
+from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 from raftd.raft.update import Update
 from raftd.wire import record
 

@@ -20,7 +20,8 @@ from raftd.raft.changes import Change
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
 from raftd.raft.messages import AppendEntriesRequest, InstallSnapshotRequest, Message
-from raftd.raft.state import HardState, Role, Settings
+from raftd.raft.persistent import HardState
+from raftd.raft.state import Role, Settings
 from raftd.raft.update import Note, Outgoing
 from tests.raftd.raft.durability_law import is_request
 from tests.raftd.raft.durable import Durable

@@ -8,7 +8,8 @@ import pytest
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Log
-from raftd.raft.state import HardState, Role, SnapshotMetadata, State
+from raftd.raft.persistent import HardState, SnapshotMetadata
+from raftd.raft.state import Role, State
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.durable import command, log_of
 from tests.raftd.raft.history import InvariantViolated

@@ -15,8 +15,9 @@ from raftd.raft.messages import (
     RequestVoteResponse,
     TimeoutNowResponse,
 )
+from raftd.raft.persistent import HardState
 from raftd.raft.raft import NotLeader
-from raftd.raft.state import HardState, Role
+from raftd.raft.state import Role
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.lone import FIVE, THREE, answer, in_role, is_pre_vote
 from tests.raftd.raft.network import Network

@@ -12,7 +12,7 @@ import pytest
 from raftd.raft.configuration import Configuration, decode, encode
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.lone import FIVE, THREE, answer
 from tests.raftd.raft.network import Network

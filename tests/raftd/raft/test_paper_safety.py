@@ -7,7 +7,8 @@ from itertools import islice
 import pytest
 
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
-from raftd.raft.state import HardState, Role, Settings
+from raftd.raft.persistent import HardState
+from raftd.raft.state import Role, Settings
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.lone import FIVE, THREE, answer, in_role
 from tests.raftd.raft.network import Network

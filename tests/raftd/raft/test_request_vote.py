@@ -8,7 +8,8 @@ import pytest
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
-from raftd.raft.state import HardState, Role
+from raftd.raft.persistent import HardState
+from raftd.raft.state import Role
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.lone import FIVE, THREE, answer, in_role, is_pre_vote
 from tests.raftd.raft.network import Network

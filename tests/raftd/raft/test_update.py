@@ -17,7 +17,8 @@ from raftd.raft.messages import (
     RequestVoteRequest,
     RequestVoteResponse,
 )
-from raftd.raft.state import HardState, Role, Settings
+from raftd.raft.persistent import HardState
+from raftd.raft.state import Role, Settings
 from raftd.raft.update import Update
 from tests.raftd.raft import rpcs
 from tests.raftd.raft.lone import FIVE, THREE, in_role

@@ -10,7 +10,7 @@ import msgspec
 from raftd.raft import configuration
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage.disk import Disk, PeerIdentity
 from raftd.storage.files import REAL_FILES, Files
 from raftd.storage.opening import LastApplied

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import Disk, PeerIdentity
 from tests.raftd.storage.node import (
     View,

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import pytest
 
-from raftd.raft.state import HardState, SnapshotMetadata
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage import document
 from raftd.storage.directory import NodeDocument, PeersDocument
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, Disk, StorageError

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage import document
 from raftd.storage.disk import (
     DirectoryDamaged,

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
 from raftd.storage.errors import storage_errors
 from tests.raftd.storage.node import entries, entry, metadata, open_disk, view

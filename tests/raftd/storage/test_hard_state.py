@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage import hard_state as form
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull
 from raftd.storage.hard_state import FILE_SIZE, SECTOR, SLOT_OFFSETS, HardStateFile

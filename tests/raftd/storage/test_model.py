@@ -6,7 +6,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import PeerIdentity
 from raftd.wire import record
 from tests.raftd.storage.node import View, entry, metadata, open_disk, saved, snapshotted, view

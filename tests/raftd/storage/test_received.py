@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftd.raft.state import SnapshotMetadata
+from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage.disk import Disk, DiskFull, SnapshotRejected, StorageFailed
 from raftd.storage.received import Received
 from tests.raftd.storage.node import INITIAL, open_disk

@@ -10,7 +10,7 @@ import pytest
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage import segment as form
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, Disk
 from raftd.storage.segment import SECTOR, Header

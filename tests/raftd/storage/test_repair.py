@@ -11,7 +11,7 @@ import pytest
 
 from raftd.offline.repair import Cut, Irreparable, Plan, SetAside, carry_out, make_plan
 from raftd.offline.stopped import Stopped
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.files import PRIVATE
 from raftd.storage.hard_state import SLOT_OFFSETS

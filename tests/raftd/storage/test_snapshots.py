@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, SnapshotRejected
 from tests.raftd.storage.node import INITIAL, entries, entry, metadata, open_disk, view
 from tests.raftd.storage.simulation import DATA, SimulatedFiles

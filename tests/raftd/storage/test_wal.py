@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftd.raft.log import Entry
-from raftd.raft.state import HardState
+from raftd.raft.persistent import HardState
 from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, NotInLog
 from tests.raftd.storage.node import SEGMENT, entries, entry, metadata, open_disk
 from tests.raftd.storage.simulation import DATA, SimulatedFiles

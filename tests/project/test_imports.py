@@ -1,0 +1,21 @@
+"""Rules for imports that the contracts in pyproject.toml cannot express."""
+
+import ast
+from graphlib import TopologicalSorter
+
+import grimp
+
+from tests.support.paths import REPOSITORY
+
+
+def test_there_is_no_import_cycle_even_for_types():
+    graph = grimp.build_graph("raftd", "raftctl", cache_dir=None)
+    imports = {each: graph.find_modules_directly_imported_by(each) for each in graph.modules}
+    assert set(TopologicalSorter(imports).static_order()) == graph.modules
+
+
+def test_importing_a_package_loads_none_of_its_modules():
+    """Each program then pays only for the modules that it uses."""
+    for folder in ("raftctl", "raftd/api", "raftd/ha"):
+        for file in (REPOSITORY / folder).rglob("__init__.py"):
+            assert [type(each) for each in ast.parse(file.read_text()).body] == [ast.Expr], file
