@@ -13,7 +13,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 import click
@@ -60,7 +60,9 @@ def escaped(text: str) -> str:
 
 
 def raftctl_commands() -> Iterator[str]:
-    yield from _commands(raftctl_cli.root, "raftctl")
+    for title, names in raftctl_cli.root.sections.items():
+        yield f".SH COMMANDS: {escaped(title.upper())}\n"
+        yield from _commands(raftctl_cli.root, "raftctl", names)
 
 
 def raftd_commands() -> Iterator[str]:
@@ -76,9 +78,9 @@ def _context(command: click.Command, path: str) -> click.Context:
     return click.Context(command, info_name=path, help_option_names=["-h", "--help"])
 
 
-def _commands(group: click.Group, path: str) -> Iterator[str]:
+def _commands(group: click.Group, path: str, names: Collection[str] = ()) -> Iterator[str]:
     context = click.Context(group, info_name=path)
-    for name in sorted(group.list_commands(context)):
+    for name in names or sorted(group.list_commands(context)):
         command = group.get_command(context, name)
         assert command is not None
         own = f"{path} {name}"

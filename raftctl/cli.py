@@ -18,35 +18,48 @@ from raftd.ha.base.failure import Failure, ReaderGone
 from raftd.ha.base.text import clean
 
 _COMMANDS = {
-    "status": "raftctl.commands.monitoring.status:status",
-    "doctor": "raftctl.commands.monitoring.doctor:doctor",
-    "top": "raftctl.commands.monitoring.top:top",
-    "metrics": "raftctl.commands.monitoring.metrics:metrics",
-    "members": "raftctl.commands.cluster.members:members",
-    "clients": "raftctl.commands.cluster.clients:clients",
-    "leader": "raftctl.commands.cluster.leader:leader",
-    "explain": "raftctl.commands.monitoring.explain:explain",
-    "events": "raftctl.commands.monitoring.events:events",
-    "drain": "raftctl.commands.ha.drain:drain",
-    "undrain": "raftctl.commands.ha.drain:undrain",
-    "reboot": "raftctl.commands.ha.reboot:reboot",
-    "restart": "raftctl.commands.ha.restart:restart",
-    "kv": "raftctl.commands.store.kv:kv",
-    "lock": "raftctl.commands.store.lock:lock",
-    "locks": "raftctl.commands.store.locks:locks",
-    "once": "raftctl.commands.ha.once:once",
-    "jobs": "raftctl.commands.ha.jobs:jobs",
-    "units": "raftctl.commands.ha.units:units",
-    "disks": "raftctl.commands.ha.disks:disks",
-    "elect": "raftctl.commands.ha.elect:elect",
-    "log": "raftctl.commands.store.log:log",
-    "snapshot": "raftctl.commands.store.snapshot:snapshot",
-    "state": "raftctl.commands.store.state:state",
-    "reseed": "raftctl.commands.cluster.reseed:reseed",
-    "init": "raftctl.commands.cluster.init:init",
-    "reload": "raftctl.commands.cluster.reload:reload",
-    "version": "raftctl.commands.cluster.version:version",
+    "Monitoring and troubleshooting": {
+        "status": "raftctl.commands.monitoring.status:status",
+        "doctor": "raftctl.commands.monitoring.doctor:doctor",
+        "explain": "raftctl.commands.monitoring.explain:explain",
+        "events": "raftctl.commands.monitoring.events:events",
+        "top": "raftctl.commands.monitoring.top:top",
+        "metrics": "raftctl.commands.monitoring.metrics:metrics",
+    },
+    "Services and jobs": {
+        "units": "raftctl.commands.ha.units:units",
+        "disks": "raftctl.commands.ha.disks:disks",
+        "once": "raftctl.commands.ha.once:once",
+        "jobs": "raftctl.commands.ha.jobs:jobs",
+        "elect": "raftctl.commands.ha.elect:elect",
+    },
+    "Host maintenance": {
+        "drain": "raftctl.commands.ha.drain:drain",
+        "undrain": "raftctl.commands.ha.drain:undrain",
+        "restart": "raftctl.commands.ha.restart:restart",
+        "reboot": "raftctl.commands.ha.reboot:reboot",
+    },
+    "Keys and locks": {
+        "kv": "raftctl.commands.store.kv:kv",
+        "lock": "raftctl.commands.store.lock:lock",
+        "locks": "raftctl.commands.store.locks:locks",
+    },
+    "Raft log and backups": {
+        "log": "raftctl.commands.store.log:log",
+        "snapshot": "raftctl.commands.store.snapshot:snapshot",
+        "state": "raftctl.commands.store.state:state",
+    },
+    "Cluster administration": {
+        "init": "raftctl.commands.cluster.init:init",
+        "members": "raftctl.commands.cluster.members:members",
+        "leader": "raftctl.commands.cluster.leader:leader",
+        "clients": "raftctl.commands.cluster.clients:clients",
+        "reseed": "raftctl.commands.cluster.reseed:reseed",
+        "reload": "raftctl.commands.cluster.reload:reload",
+        "version": "raftctl.commands.cluster.version:version",
+    },
 }
+"""The commands by task, in the order of the help and of the manual page."""
 _EXAMPLES = """
 raftctl status                    show cluster health and fault tolerance
 raftctl doctor                    diagnose problems and suggest fixes
@@ -68,7 +81,8 @@ Output to a terminal is colored unless NO_COLOR is set."""
 
 @click.group(
     cls=Group,
-    lazy=_COMMANDS,
+    lazy={name: place for section in _COMMANDS.values() for name, place in section.items()},
+    sections=_COMMANDS,
     examples=_EXAMPLES,
     notes=_NOTES,
     subcommand_metavar="COMMAND [ARGS]...",

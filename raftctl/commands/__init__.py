@@ -1,1 +1,1 @@
-"""The commands of raftctl, in the groups of `raftctl --help`. Each is imported on demand."""
+"""The commands of raftctl, by subject. Each is imported on demand."""

@@ -7,7 +7,7 @@ option is given twice, the last value wins.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -161,16 +161,24 @@ class WrapperCommand(Command):
 class Group(_WithGlobalOptions, click.Group):
     """A group of commands. `lazy` names modules and objects that are imported when needed.
 
-    Decorated commands are `Command`s.
+    `sections` lists all commands below their headings in the help. Decorated commands are
+    `Command`s.
     """
 
     command_class = Command
     _lazy: Mapping[str, str]
 
-    def __init__(self, *args: Any, lazy: Mapping[str, str] | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self,
+        *args: Any,
+        lazy: Mapping[str, str] | None = None,
+        sections: Mapping[str, Collection[str]] | None = None,
+        **kwargs: Any,
+    ) -> None:
         kwargs.setdefault("no_args_is_help", False)
         super().__init__(*args, **kwargs)
         self._lazy = lazy or {}
+        self.sections = sections or {}
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         if "_RAFTCTL_COMPLETE" in os.environ:
@@ -201,6 +209,20 @@ class Group(_WithGlobalOptions, click.Group):
         command = getattr(import_module(module), name)
         assert isinstance(command, click.Command)
         return command
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if not self.sections:
+            super().format_commands(ctx, formatter)
+            return
+        width = max(map(len, self.list_commands(ctx)))
+        for title, names in self.sections.items():
+            rows = [
+                (name.ljust(width), command.get_short_help_str(SETTINGS["max_content_width"]))
+                for name in names
+                if (command := self.get_command(ctx, name))
+            ]
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -71,6 +71,13 @@ _GLOBAL = {"node", "socket", "output", "timeout"}
 
 
 @pytest.mark.system
+def test_the_page_groups_the_commands_as_the_help_does(pages: Path) -> None:
+    sections = dict(each.split("\n", 1) for each in text(pages, "raftctl.1").split("\n.SH "))
+    for title, names in raftctl.sections.items():
+        listed = re.findall(r"(?m)^\.SS raftctl (\w+)", sections[f"COMMANDS: {title.upper()}"])
+        assert list(dict.fromkeys(listed)) == list(names)
+
+
 def test_the_pages_have_each_setting(pages: Path) -> None:
     shown = text(pages, "raftd.toml.5")
     for key in (*SETTINGS, *(f"limits.{key}" for key in LIMITS)):

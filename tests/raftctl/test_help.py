@@ -52,6 +52,15 @@ def test_each_command_has_help(raftctl: Raftctl, path: tuple[str, ...]) -> None:
     assert listed is None or "..." not in listed[1], "a summary is cut"
 
 
+def test_the_help_lists_each_command_once_below_its_task(raftctl: Raftctl) -> None:
+    sections = dict(re.findall(r"(?m)^(\w.*):\n((?:  .*\n)+)", raftctl("--help").text))
+    rows = [row for title in root.sections for row in sections[title].splitlines()]
+    assert [(row.split()[0],) for row in rows] == [path for path in _ALL if len(path) == 1]
+    assert not any(row.endswith("...") for row in rows), "a summary is cut"
+    assert "  drain " in sections["Host maintenance"]
+    assert "`raftd init`" in sections["Cluster administration"]
+
+
 def _examples(raftctl: Raftctl, path: tuple[str, ...]) -> list[list[str]]:
     """The words after `raftctl` in each line of the examples, up to a pipe or a remark."""
     section = raftctl(*path, "-h").text.partition("Examples:\n")[2].partition("\n\n")[0]

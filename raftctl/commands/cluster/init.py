@@ -26,14 +26,15 @@ raftctl init --tls node1=192.0.2.1 node2=192.0.2.2 node3=192.0.2.3
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[NAME=ADDRESS]...")
 def init(arguments: tuple[str, ...]) -> None:
-    """Create the configuration for a new cluster.
+    """Set up a new cluster (the same as `raftd init`).
 
-    This runs `raftd init`; see `raftd init --help` for its options. It does not require a running
-    node.
+    With --tokens, run this on the first host only. It starts the first node, or keeps the single
+    node1 with its data, and prints a token for `raftd join` on each other host.
 
-    Run the command on each host with the names and addresses of all nodes, or without arguments to
-    be prompted for them. With --tokens, run it on the first host only, and run `raftd join` on the
-    other hosts.
+    Without --tokens, run this on each host with the names and addresses of all nodes, or without
+    arguments to be prompted for them. It only writes that host's configuration file.
+
+    The command does not require a running node. See `raftd init --help` for all options.
     """
     beside = os.path.dirname(os.path.abspath(sys.argv[0]))  # noqa: PTH100, PTH120 - no pathlib
     raftd = shutil.which("raftd", path=f"{beside}:/usr/sbin:{os.environ.get('PATH', '')}")
