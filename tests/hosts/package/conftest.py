@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.upgrade import history
-from tests.hosts.package import debian
+from tests.hosts.package import debian, earlier
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
 
@@ -112,3 +112,14 @@ def three_hosts(hosts: Hosts) -> Hosts:
     """node1, node2 and node3 run as one cluster, each on its own host."""
     hosts.form_cluster("--trust-network")
     return hosts
+
+
+@pytest.fixture
+def old_hosts(request, system, shared, tmp_path):
+    """A cluster of three hosts with the release that the test gives as the parameter."""
+    with (
+        debian.installed(system, earlier.package_of(request.param)) as tree,
+        Hosts.boot(tree, shared, tmp_path) as hosts,
+    ):
+        hosts.form_cluster("--trust-network")
+        yield hosts

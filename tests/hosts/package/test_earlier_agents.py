@@ -14,9 +14,8 @@ import pytest
 from tests.compatibility.upgrade.history import FOURTH, THIRD
 from tests.hosts.chaos.shapes import KEEPER, WATCHDOG
 from tests.hosts.chaos.watchdog import Watchdog
-from tests.hosts.package import debian, earlier
+from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT, STUBBORN, enable, turns, wait_for_work
-from tests.hosts.package.hosts import Hosts
 from tests.support.stalls.cgroups import OWN_GROUP
 from tests.support.waiting import EXPIRY_PATIENCE_S
 
@@ -29,17 +28,6 @@ ONLY_THE_FIRST_IS_SHORT = [
     debian.SUITES[0],
     *(pytest.param(suite, marks=pytest.mark.long) for suite in debian.SUITES[1:]),
 ]
-
-
-@pytest.fixture
-def old_hosts(request, system, shared, tmp_path):
-    """A cluster of three hosts with the release that the test gives as the parameter."""
-    with (
-        debian.installed(system, earlier.package_of(request.param)) as tree,
-        Hosts.boot(tree, shared, tmp_path) as hosts,
-    ):
-        hosts.form_cluster("--trust-network")
-        yield hosts
 
 
 def upgrade(host, node):
