@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import warnings
@@ -104,6 +105,8 @@ def root(ctx: click.Context) -> None:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit status. Error messages go to standard error."""
+    if argv is None:  # This process is raftctl, and its modules stay loaded until it exits.
+        gc.freeze()  # Searching them for garbage would take several milliseconds.
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
