@@ -78,7 +78,7 @@ class Agent:
         return self.tenure.may_be_running and not self.runner.root.has_ended
 
     @property
-    def standing(self) -> str:
+    def queue_status(self) -> str:
         """The status that this host publishes in the queue, unless `HolderStates` sets it."""
         if self.tenure.may_be_running and self.runner.root.is_active:
             return Status.RUNS
@@ -90,11 +90,11 @@ class Agent:
             return f"{Status.CANNOT_START}{self.blockers.found[0]}"
         return self.eligibility.state(self.host.now())
 
-    def publish_status(self, standing: str) -> None:
+    def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
-        if (place := self.tenure.place) is not None and place.state != standing:
+        if (place := self.tenure.place) is not None and place.state != queue_status:
             with suppress(CallFailed):
-                self.queue.publish_status(place, standing)
+                self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
         self._reporting.publish(self.state, self.runner, self.blockers, failure, self._about_set)
@@ -235,10 +235,10 @@ class Agent:
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
                 self.host.report_status(
-                    standing := f"{Status.STUCK}{' and '.join(map(self._with_users, left))}"
+                    queue_status := f"{Status.STUCK}{' and '.join(map(self._with_users, left))}"
                 )
                 if not self.tenure.must_stop:
-                    self.publish_status(standing)
+                    self.publish_status(queue_status)
                 again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
             while self.host.now() <= again:
                 wait()

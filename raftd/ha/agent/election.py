@@ -40,7 +40,7 @@ class Election:
         self._name = agent.name
         self._host = agent.host
         self._tenure = agent.tenure
-        self._service = HolderStates(agent)
+        self._holder = HolderStates(agent)
         """Replaced each time the host passes through JOINING, which includes the end of a hold."""
         self._interrupt = Interrupt(Event.TERMINATED)
         """The most recent interrupt. In STOPPING, it is the reason for the stop."""
@@ -65,7 +65,7 @@ class Election:
 
     def finish(self) -> None:
         """Stop the set on behalf of a previous process that was killed during its shutdown."""
-        self._drive(self._pick_up)
+        self._drive(self._resume_stop)
 
     def _drive(self, begin: Callable[[], Event]) -> None:
         agent = self._agent
@@ -75,11 +75,11 @@ class Election:
                 State.JOINING: self._join,
                 State.WAITING: self._wait,
                 State.EVICTING: self._evict,
-                State.CLAIMING: self._service.claim,
-                State.STARTING: self._service.start,
-                State.RUNNING: self._service.run,
-                State.RESTARTING: self._service.restart,
-                State.HELD: self._stay,
+                State.CLAIMING: self._holder.claim,
+                State.STARTING: self._holder.start,
+                State.RUNNING: self._holder.run,
+                State.RESTARTING: self._holder.restart,
+                State.HELD: self._maintain,
                 State.STOPPING: self._stop,
                 State.ENDING: self._end,
             }[agent.state]
@@ -87,7 +87,7 @@ class Election:
                 event = work()
             except Interrupt as interrupt:
                 self._interrupt, event = interrupt, interrupt.event
-                self._service.close()
+                self._holder.close()
             except Failure as failure:
                 self._refusal, event = failure, Event.REFUSED
             agent.state = after(agent.state, event)
@@ -126,7 +126,7 @@ class Election:
         self._host.turns.release(RELOAD)
         return Event.ADMITTED
 
-    def _pick_up(self) -> Event:
+    def _resume_stop(self) -> Event:
         self._host.must_exit = True  # the previous process received the signal
         if self._tenure.may_be_running:
             self._resume()
@@ -137,7 +137,7 @@ class Election:
         """Resume the previous process's lease. This comes first, because nothing is renewing it."""
         if self._tenure.lease:
             with suppress(CallFailed):
-                self._tenure.join(self._agent.standing)
+                self._tenure.join(self._agent.queue_status)
 
     def _resume_and_wait(self) -> None:
         """Retry resuming the lease while waiting for systemd, which may take longer than the TTL.
@@ -156,17 +156,17 @@ class Election:
             if tenure.must_stop:
                 self._host.report_status(f"stopping {self._name}: cannot confirm the lock")
                 return Event.INTRUDED
-            if self._ask_for_place():
-                self._service = HolderStates(agent)
+            if self._try_to_join():
+                self._holder = HolderStates(agent)
                 return Event.HOLD_SAVED if tenure.hold else Event.JOINED
             agent.follow_reload()
             agent.wait()
-            self._look_around()
+            self._follow_changes()
         return Event.TERMINATED
 
-    def _ask_for_place(self) -> bool:
+    def _try_to_join(self) -> bool:
         try:
-            self._tenure.join(self._agent.standing)
+            self._tenure.join(self._agent.queue_status)
         except Invalid as error:
             raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
@@ -174,7 +174,7 @@ class Election:
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None
 
-    def _look_around(self) -> None:
+    def _follow_changes(self) -> None:
         """Follow changes of the set while this host lacks the lock. If a unit was started despite
         the guard, require an immediate stop."""
         agent = self._agent
@@ -204,7 +204,7 @@ class Election:
                 return Event.HOLD_SAVED
             if tenure.has_lock:
                 return Event.GRANTED
-            self._look_around()
+            self._follow_changes()
             if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
                 self._host.report_status(f"stopping {self._name}: {self._who_runs()}")
                 tenure.doubt()
@@ -226,7 +226,7 @@ class Election:
         if is_behind:
             agent.update_blockers(agent.wait)
         agent.check_standby()
-        agent.publish_status(agent.standing)
+        agent.publish_status(agent.queue_status)
         if is_behind:
             agent.report()
             failback.poll(place, is_broken=agent.eligibility.is_broken)
@@ -258,7 +258,7 @@ class Election:
 
     # ---- HELD
 
-    def _stay(self) -> Event:
+    def _maintain(self) -> Event:
         agent, tenure, place = self._agent, self._tenure, self._place
         self._host.report_status(
             f"{self._name} is in maintenance mode until you run `raftctl units resume {self._name}`"
@@ -285,7 +285,7 @@ class Election:
         why = self._interrupt
         self._host.report_status(str(why))
         self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
-        self._service.record(why)
+        self._holder.record(why)
         self._tenure.release()
         return Event.STOPPED
 

@@ -31,12 +31,12 @@ class HolderStates:
         self._agent = agent
         self._name = agent.name
         self._host = agent.host
-        self._standing = ""
-        """The status to publish in the queue. If it is empty, `Agent.standing` is published."""
+        self._queue_status = ""
+        """The status to publish in the queue. If it is empty, `Agent.queue_status` is published."""
         self._claimed: tuple[str, ...] | None = ()
         """The further locks that this host has acquired. None while it waits for any of them."""
         self._poll_at = 0.0
-        """When `_look` next publishes the status and checks for holds, moves and drains."""
+        """When `_poll` next publishes the status and checks for holds, moves and drains."""
         self._heeds_rank = True
         """Whether to yield to a preferred host or the last holder. That applies only until the
         start, and not after a move request has been handled."""
@@ -66,8 +66,8 @@ class HolderStates:
         """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
         self._heeds_rank = not agent.tenure.may_be_running
-        self._look()
-        while not (self._is_fit() and self._claim_locks()):
+        self._poll()
+        while not (self._is_eligible() and self._claim_locks()):
             self._tick()
             agent.report()
             agent.refresh(self._tick)
@@ -78,7 +78,7 @@ class HolderStates:
         agent.tenure.permit()
         return Event.CLEARED
 
-    def _is_fit(self) -> bool:
+    def _is_eligible(self) -> bool:
         agent = self._agent
         agent.update_blockers(self._tick, hurries=True)
         if agent.is_running:
@@ -88,11 +88,11 @@ class HolderStates:
             agent.stop()  # a hold has left the guard open
         elif agent.fences and not agent.tenure.margins.fences:
             raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
-        elif Status.of(agent.standing) is Status.UNFIT:
+        elif Status.of(agent.queue_status) is Status.UNFIT:
             self._host.report_status(f"not starting {self._name} until its health check passes")
         elif self._host.now() >= agent.eligibility.rests_until:
             return True
-        self._standing = ""
+        self._queue_status = ""
         return False
 
     def _claim_locks(self) -> bool:
@@ -116,14 +116,16 @@ class HolderStates:
             self._claimed = further
         return further == self._claimed
 
-    def _be_blocked(self, standing: str) -> None:
-        self._standing = standing
-        self._host.report_status(standing)
+    def _be_blocked(self, queue_status: str) -> None:
+        self._queue_status = queue_status
+        self._host.report_status(queue_status)
         if self._agent.tenure.may_be_running:
-            raise Interrupt(Event.DISPLACED, f"stopping {self._name}: it {standing}", standing)
+            raise Interrupt(
+                Event.DISPLACED, f"stopping {self._name}: it {queue_status}", queue_status
+            )
         # If another set waits for this host's lock, the two could deadlock.
         if any(each.status is Status.PART for each in self._agent.queue.candidates()):
-            raise Interrupt(Event.YIELDED, standing)
+            raise Interrupt(Event.YIELDED, queue_status)
 
     def _record_holder(self) -> None:
         """Record this host as the last holder before the start, which may change the data.
@@ -146,8 +148,8 @@ class HolderStates:
         agent = self._agent
         agent.eligibility.is_offered = True
         self._crashes = Crashes(agent.crash_limit, agent.host)
-        self._standing = agent.standing
-        if Status.of(self._standing) is not Status.RUNS:
+        self._queue_status = agent.queue_status
+        if Status.of(self._queue_status) is not Status.RUNS:
             self._host.report_status(f"starting {self._name}")
         self._is_excused = bool(agent.blockers.check_links())
         agent.runner.start(self._tick)
@@ -165,14 +167,16 @@ class HolderStates:
         self._poll_at = 0.0
         while self._unsteady_at == since:
             check = agent.standby_check
-            self._standing = Status.AILING if check is not None and check.failure else Status.RUNS
+            self._queue_status = (
+                Status.AILING if check is not None and check.failure else Status.RUNS
+            )
             self._host.report_status(f"running here since {agent.runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
                     agent.queue.record_start(self._place)
                     self._is_recorded = True
-            self._look()
-            self._pause(dozes=not self._awaits_turn)
+            self._poll()
+            self._pause(is_idle=not self._awaits_turn)
             agent.blockers.check_files(self._tick)
             self._serves()
         return Event.DOWN
@@ -206,11 +210,11 @@ class HolderStates:
             self._unsteady_at = self._host.now()
         return serves
 
-    def _pause(self, *, dozes: bool = False) -> None:
-        if dozes:
+    def _pause(self, *, is_idle: bool = False) -> None:
+        if is_idle:
             self._agent.tenure.feed()
             self._agent.sleep_until(self._poll_at)
-            self._look()
+            self._poll()
         else:
             self._tick()
         self._agent.refresh(self._tick)
@@ -248,7 +252,7 @@ class HolderStates:
     def _tick(self) -> None:
         self._check_lease()
         self._agent.tenure.pause()
-        self._look()
+        self._poll()
 
     def _check_lease(self) -> None:
         if self._host.must_exit:
@@ -259,7 +263,7 @@ class HolderStates:
             sentence = f"stopping {self._name}: lost the lock: {lost.reason}"
             raise Interrupt(Event.LOST, sentence, reason)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Publish this host's status, and follow reloads, holds, moves and drains.
 
         Raises Interrupt if this host must give the set up, reload, or enter maintenance mode."""
@@ -267,12 +271,12 @@ class HolderStates:
         self._check_lease()
         agent.follow_reload()
         agent.check_standby()
-        standing = self._standing or agent.standing
+        queue_status = self._queue_status or agent.queue_status
         has_turn = self._awaits_turn and self._host.turns.take(MOVE)
-        if standing == place.state and self._host.now() < self._poll_at and not has_turn:
+        if queue_status == place.state and self._host.now() < self._poll_at and not has_turn:
             return
         self._poll_at, self._awaits_turn = self._host.now() + POLL_S, False
-        agent.publish_status(standing)
+        agent.publish_status(queue_status)
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
             self._follow_watchdog_daemon()
@@ -280,10 +284,10 @@ class HolderStates:
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
         if not is_healthy or self._failure or agent.queries.has_requests(place):
-            self._follow_requests(standing, is_healthy=is_healthy)
+            self._follow_requests(queue_status, is_healthy=is_healthy)
         self._host.turns.release(MOVE)
 
-    def _follow_requests(self, standing: str, *, is_healthy: bool) -> None:
+    def _follow_requests(self, queue_status: str, *, is_healthy: bool) -> None:
         agent = self._agent
         self._check_lease()
         agent.follow_hold(self._place)
@@ -291,7 +295,7 @@ class HolderStates:
             raise Interrupt(Event.HOLD_SAVED)
         self._check_lease()
         with suppress(CallFailed):
-            self._follow_wishes(standing, is_paced=is_healthy)
+            self._follow_wishes(queue_status, is_paced=is_healthy)
             self._leave_if_failing()
 
     @property
@@ -319,7 +323,7 @@ class HolderStates:
             status = f"stopping {self._name}: the watchdog daemon is stopping"
             raise Interrupt(Event.YIELDED, status, WATCHDOG_DAEMON_STOPPED)
 
-    def _follow_wishes(self, standing: str, *, is_paced: bool) -> None:
+    def _follow_wishes(self, queue_status: str, *, is_paced: bool) -> None:
         agent, place = self._agent, self._place
         move_request = (
             agent.queue.move_request()
@@ -329,19 +333,19 @@ class HolderStates:
             if is_paced and not self._host.turns.take(MOVE):
                 self._awaits_turn = True
                 return
-            if not agent.tenure.may_be_running and Status.of(standing) is not Status.WAITS:
+            if not agent.tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:
                 agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
             sentence = f"releasing the lock: this host leaves {self._name} to {better[0]}"
             raise Interrupt(Event.YIELDED, sentence, better[1])
         if move_request is not None:  # the request is fulfilled, or cannot be fulfilled
             self._heeds_rank = False
             agent.eligibility.is_offered = True
-            agent.publish_status(self._standing or agent.standing)
+            agent.publish_status(self._queue_status or agent.queue_status)
             agent.queue.forget(move_request)
 
 
 def _blocked_by(lock: str, holder: Candidate) -> str:
-    standing = f"{Status.BLOCKED}{lock}, which {holder.node} has"
+    queue_status = f"{Status.BLOCKED}{lock}, which {holder.node} has"
     if is_ip_lock(lock):
-        standing += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
-    return standing
+        queue_status += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
+    return queue_status

@@ -47,7 +47,7 @@ def main(words: Sequence[str]) -> int:
     return _PEER_IS_OUTDATED if action == "fence-peer" else 0
 
 
-def _insist(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None:
+def _retry(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None:
     """Retry `is_allowed` while it raises Failure. Raise Failure unless it returns True in time."""
     end = clock.now() + seconds
     while True:
@@ -64,7 +64,7 @@ def _insist(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> Non
 
 def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
     store = Store.of(copy, clock)
-    _insist(clock, seconds, lambda: store.decide(copy, rule)[0])
+    _retry(clock, seconds, lambda: store.decide(copy, rule)[0])
 
 
 def _promote(copy: Copy, clock: Clock) -> None:
@@ -84,9 +84,9 @@ def _promote(copy: Copy, clock: Clock) -> None:
     with locked(copy.name, clock):
         if problem := drbd.problem():
             raise Failure(f"{problem}: run `raftctl doctor`")
-        _insist(clock, _PROMOTE_S, become_primary)
+        _retry(clock, _PROMOTE_S, become_primary)
         rule = partial(rules.after_promotion, was_missing=was_missing)
-        _insist(clock, _FENCE_S, lambda: store.decide(copy, rule)[0])
+        _retry(clock, _FENCE_S, lambda: store.decide(copy, rule)[0])
 
 
 def _demote(copy: Copy, clock: Clock) -> None:

@@ -151,7 +151,7 @@ class Nodes:
 
     @property
     def _api(self):
-        def standing(name):
+        def queue_status(name):
             return (
                 name in self.streams,
                 name not in self._cut,
@@ -159,7 +159,7 @@ class Nodes:
                 name,
             )
 
-        return self._apis[max(NODES, key=standing)]
+        return self._apis[max(NODES, key=queue_status)]
 
     async def claims(self, unit):
         return await self._api.locks.list(f"{UNITS}{unit}".encode(), stale=True, **ADMIN)
