@@ -274,6 +274,8 @@ class State:
         """A voter may campaign until its removal is committed (thesis 4.2.2)."""
         if not self.may_lead or self.is_removed:
             return False
+        if self.log.last_index < self.membership_index:
+            return False  # in the log so far, its name can only be that of an earlier member
         return self.committed_configuration.is_voter(self.name) or any(
             members.is_voter(self.name)
             for index, members in self.configurations
