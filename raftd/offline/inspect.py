@@ -45,6 +45,9 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
     `raftd recover`. It reads the whole directory, verifies every checksum, and shows the node's
     term, members, snapshots and log. It does not modify the data.
 
+    With --json, `whole` is true only if both `fault` (why the node cannot use the directory) and
+    `faults` (the corrupt files, including those that the node no longer needs) are empty.
+
     The exit status is 0 if the data is intact, 65 if the data is corrupt or DIR is not a data
     directory, 75 if a running node is using DIR, and 64 if DIR or the requested entries do not
     exist.
@@ -95,7 +98,10 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
                 "but the node cannot start, because a repair removed log entries. Remove the member"
                 " and add it again, or run `raftd recover` if the other members are lost"
             )
-        click.echo(f"No corruption found: all checksums are valid, {outlook}.")
+        verdict = "No corruption found: all checksums are valid"
+        if found.faults:
+            verdict = "The node no longer needs the corrupt files"
+        click.echo(f"{verdict}, {outlook}.")
 
 
 def _identity_rows(found: Survey) -> list[tuple[str, str]]:
@@ -210,7 +216,7 @@ def _user(uid: int) -> str:
 def _json(found: Survey, loaded: DirectoryContents | None, fault: Exception | None) -> str:
     document = found.document
     value: dict[str, Any] = {
-        "whole": loaded is not None,
+        "whole": fault is None and not found.faults,
         "fault": None if fault is None else str(fault),
         "node": document.identity.name if document else None,
         "cluster_id": document.identity.cluster_id.hex() if document else None,

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from raftd.storage.snapshots import file_name
 from tests.raftd.offline.node import raftd
 
 
@@ -35,6 +36,23 @@ def test_a_damaged_directory_as_json(damaged: Path) -> None:
     found = json.loads(result.stdout)
     assert (found["whole"], found["node"], found["last_index"]) == (False, "n1", None)
     assert [each["state"] for each in found["segments"]][:2] == ["sealed", "damaged"]
+
+
+def test_a_directory_without_a_usable_key_is_not_whole(directory: Path) -> None:
+    (directory / "keys").write_text("corrupt")
+    result = raftd("inspect", directory, "--json")
+    found = json.loads(result.stdout)
+    assert (result.exit_code, found["whole"], found["last_index"]) == (65, False, 60)
+    assert "has no key" in found["fault"]
+
+
+def test_a_corrupt_file_that_is_no_longer_needed(directory: Path) -> None:
+    for suffix in ("snap", "meta"):
+        (directory / "snapshots" / file_name(10, 1, suffix)).write_text("corrupt")
+    result = raftd("inspect", directory, "--json")
+    found = json.loads(result.stdout)
+    assert (result.exit_code, found["whole"], len(found["faults"])) == (0, False, 1)
+    assert "No corruption found" not in raftd("inspect", directory).stdout
 
 
 def test_entries(directory: Path) -> None:
