@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import formats, own_keys, ports, process
+from raftd.daemon import formats, own_keys, ports, process, readiness
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.recording import Recording, recording
 from raftd.daemon.systemd import ServiceManager, status_line
@@ -239,8 +239,10 @@ async def _serve(
             config.data_dir,
             extra=journal.fields("node-started", index=node.core.state.log.last_index),
         )
-        manager.ready()
-        await _until_stopped(reload, signals)
+        async with trio.open_nursery() as starting:
+            starting.start_soon(readiness.report, node, manager.ready)
+            await _until_stopped(reload, signals)
+            starting.cancel_scope.cancel()
         patience = config.election_timeout_ms[1] / 1000
         manager.stopping(patience)
         node.recorder.stopping()

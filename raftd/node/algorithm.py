@@ -132,6 +132,10 @@ class Algorithm:
         self._raft.set_reluctant(trio.current_time(), is_reluctant)
         self.changed()
 
+    def campaign_if_only_voter(self) -> None:
+        if self._raft.campaign_if_only_voter(trio.current_time()):
+            self.changed()
+
     def abstain(self, seconds: float) -> None:
         self._raft.abstain(trio.current_time() + seconds)
 

@@ -216,6 +216,10 @@ class Node:
             ):
                 nursery.start_soon(part.run)
             nursery.start_soon(compare_clocks, self.core, self.peers)
+            # A node that others can reach may be a clone, or an old copy from before the cluster
+            # grew. The other members need the election timeout to tell it so.
+            if not self.core.settings.listens or self.core.state.current_term == 0:
+                self.core.raft.campaign_if_only_voter()
             task_status.started()
 
     @property

@@ -258,6 +258,14 @@ class Raft:
             if state.role is not LEADER:
                 state.reset_election_deadline(now)
 
+    def campaign_if_only_voter(self, now: float) -> bool:
+        """End the election timeout now if this server is the only voter, and return whether it is.
+        Every other condition for a campaign still applies."""
+        self._now = now
+        if self.state.is_only_voter:
+            self.state.election_deadline = now
+        return self.state.is_only_voter
+
     def abstain(self, until: float) -> None:
         """Start no election before `until`, unless another server has led meanwhile. This server
         still votes, and it still campaigns if a leader transfers leadership to it."""

@@ -234,10 +234,11 @@ class Status:
         voters = len(configuration.voters)
         answering = len(healthy & set(configuration.voters))
         if answering < quorum.size(configuration.voters):
-            return (
-                f"no quorum: {answering} of {voters} voters respond,"
-                f" {quorum.size(configuration.voters)} are needed"
-            )
+            needed = quorum.size(configuration.voters)
+            cause = f"{answering} of {voters} voters respond, {needed} are needed"
+            if self._state.is_only_voter and own.problem:
+                cause = f"the only voter, {own.name}, has a problem: {own.problem}"
+            return f"no quorum: {cause}"
         if leader is None:
             return (
                 f"{own.leader} is the last known leader but does not respond to {own.name}"
