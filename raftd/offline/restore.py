@@ -148,6 +148,8 @@ def _restore_with_tokens(
         key, now_ms = store.new_key(node.name), time.time_ns() // 1_000_000
         members, keyring, invited = tokens.found(node.name, key, addresses, now_ms)
         node.write_configuration({})
+        if config is None:
+            new_file.remove_trial()
         offline.become_owner_of(target)
 
         def write(path: Path) -> None:

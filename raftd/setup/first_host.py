@@ -11,7 +11,7 @@ from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.node.keys import tokens
-from raftd.setup import hosts
+from raftd.setup import example_node, hosts, single_node
 from raftd.setup.local_node import LocalNode
 from raftd.setup.output import say_tokens
 
@@ -19,14 +19,15 @@ from raftd.setup.output import say_tokens
 def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
     """Start the first of `members` on this host, and print tokens for the others.
 
-    Running this again creates new tokens. Returns the result for `-o json`."""
+    A single node keeps its data. Running this again creates new tokens. Returns the result for
+    `-o json`."""
     name, url = next(iter(members.items()))
     node = LocalNode(name, url)
     document, keyring = node.read()
     if document is None:
-        node.demand_address(
-            "run this on the first host in the list, and `raftd join` on the others"
-        )
+        node.demand_address(hosts.USE_FIRST_HOST)
+        if not force:
+            example_node.refuse_another_name(members)
         if "members" in node.old and not node.old.get("own_keys") and not force:
             say.fail(
                 f"{node.file} belongs to another cluster; use --force to replace it",
@@ -43,13 +44,17 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
             node.write_configuration({})
         node.start()
         invited = _new_tokens(node, list(members)[1:])
+    elif single_node.began_without_address(document):
+        single_node.grow(node, members)
+        invited = _new_tokens(node, list(members)[1:])
     else:
-        node.refuse_old_data()
+        node.refuse_old_data(single_node.USE_MEMBERS)
     if len(members) % 2 == 0:
         say.warning(f"{len(members)} nodes tolerate no more failures than {len(members) - 1}")
     for line in hosts.unknown(members):
         say.warning(line)
     say_tokens(invited)
+    example_node.warn_if_left(name)
     return {"name": name, "configuration": str(node.file), "tokens": invited}
 
 
@@ -60,7 +65,7 @@ def _new_tokens(node: LocalNode, names: list[str]) -> dict[str, str]:
             answer = node.call("NewToken", name=name)
         except CallFailed as error:
             if isinstance(error, CallError) and error.name.endswith(".NoSuchMember"):
-                click.echo(f"{name} was removed")
+                click.echo(f"{name} was removed or never added; see `raftctl members add --help`")
                 continue
             say.fail(f"{node.name} cannot create a token for {name}: {error}", ExitStatus.TRY_AGAIN)
         if answer["joined"]:

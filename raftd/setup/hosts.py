@@ -12,6 +12,8 @@ from raftd.config import settings
 from raftd.config.short_address import DEFAULT_PORT, split
 from raftd.wire import address
 
+USE_FIRST_HOST = "run this on the first host in the list, and `raftd join` on the others"
+
 
 def ask() -> Iterator[str]:
     """Ask on the terminal. Yields NAME=ADDRESS for each node."""

@@ -20,7 +20,7 @@ _EXAMPLES = """\b
 Examples:
   raftd init --tokens node1=host1 node2=host2 node3=host3
       Run this on host1, and then `raftd join` on the other hosts.
-  raftd init
+  raftd init --tokens
       Prompt for the nodes.
   raftd init --tls node1=192.0.2.1 node2=192.0.2.2 node3=192.0.2.3
       Use your own CA. Run the same command on each host.
@@ -61,7 +61,10 @@ Examples:
     "configuration directory.",
 )
 @click.option(
-    "--force", is_flag=True, help="Replace existing files; the old ones are kept as .old."
+    "--force",
+    is_flag=True,
+    help="Replace existing configuration files, which are kept as .old, and proceed even if the "
+    "example node node1 is in use. Data is never deleted.",
 )
 @OUTPUT
 def init(
@@ -74,7 +77,15 @@ def init(
     force: bool,
     output: str,
 ) -> None:
-    """Set up a new cluster by writing the configuration of its nodes.
+    """Set up a new cluster, with join tokens or with configuration files.
+
+    With --tokens (recommended), run the command once, on the host of the first node in the list.
+    It starts that node and prints a token for `raftd join` on each other host. If that node has
+    been used as a single node without an address, such as the package's node1, the cluster keeps
+    its data. If the command is interrupted, run it again.
+
+    With --tls or --trust-network, run the same command on every host. It only writes configuration
+    files for new nodes, and prints how to start them.
 
     NAME is the name of a node. ADDRESS is the host name or IP address at which the other nodes
     reach it, with an optional port (node1=192.0.2.1:7100). The default port is 7001. Further nodes

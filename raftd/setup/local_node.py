@@ -52,12 +52,13 @@ class LocalNode:
         kept = {key: value for key, value in self.old.items() if key not in _OF_ANOTHER_CLUSTER}
         if str(kept.get("listen")).startswith("tcp://"):
             kept["listen"] = f"tls+{kept['listen']}"
+        self._kept = kept
         self._settings = kept | {"name": name, "own_keys": True, "members": {name: url}}
         try:
             self.config: Config = from_settings(self.file, self._settings)
         except ConfigError as error:
             say.fail(str(error), ExitStatus.CONFIGURATION)
-        self._unit = f"raftd@{name}"
+        self.unit = NodeUnit(name, self.file)
 
     def write_configuration(self, more: Mapping[str, object]) -> None:
         """Write the configuration with the additional settings `more`.
@@ -69,7 +70,18 @@ class LocalNode:
             settings[table] = {**settings.get(table, {}), key: value} if dot else value
         if settings != self.old:
             new_file.write(self.file, _toml(settings), force=True, check_data=False)
-        new_file.remove_trial()
+        new_file.remove_trial(warn=False)
+
+    def write_single_configuration(self) -> None:
+        """Make sure that the file lets the node start as a single node, which has no key yet.
+
+        The administrator may have deleted the file, or prepared it for the cluster."""
+        if new_file.is_trial(self.file) or ("members" in self.old and "listen" not in self.old):
+            return
+        settings = self._kept | {"members": {self.name: ""}}
+        if "listen" in settings:  # a single node opens no plaintext port; `__init__` undoes this
+            settings["listen"] = settings["listen"].removeprefix("tls+")
+        new_file.write(self.file, _toml(settings), force=True, check_data=False)
 
     def demand_address(self, advice: str) -> None:
         """Exit unless the node's address belongs to this host and its port is free."""
@@ -105,51 +117,74 @@ class LocalNode:
             store.load()
             yield store
 
-    def refuse_old_data(self) -> NoReturn:
-        directory = shlex.quote(str(self.config.data_dir))
-        say.fail(
-            f"{directory} contains the data of an earlier {self.name}; if you do not need it, run"
-            f" `systemctl stop {self._unit}; rm -r {directory}`, and then run this command again",
-            ExitStatus.USAGE,
-        )
+    def refuse_old_data(self, how_to_keep: str = "") -> NoReturn:
+        """Exit with instructions. `how_to_keep` is a sentence on how to continue with the data."""
+        directory = self.config.data_dir
+        command = new_file.command_to_set_aside(self.name, directory)
+        lines = [
+            f"{directory} contains the data of an earlier {self.name}.",
+            how_to_keep,
+            f"To continue without that data, run `{command}`, and then run this command again.",
+        ]
+        say.fail("\n  ".join(filter(None, lines)), ExitStatus.USAGE)
 
     # ---- the daemon
 
     def start(self) -> bool:
         """Enable and start the unit. If there is none, print instructions and return False."""
-        if not self._has_unit():
+        if not self.unit.exists():
             click.echo(f"Start the node:  raftd run --config {shlex.quote(str(self.file))}")
             return False
-        self._demand("enable", "--now")
-        click.echo(f"{self._unit}  enabled and started")
+        self.unit.run("enable", "--now")
+        click.echo(f"{self.unit.name}  enabled and started")
         return True
 
     def stop(self) -> None:
-        if self._has_unit():
-            self._demand("stop")
+        if self.unit.exists():
+            self.unit.run("stop")
 
     def call(self, method: str, **parameters: object) -> dict[str, Any]:
         """Call a method on the node's socket. Raises CallFailed."""
         with closing(BlockingConnection(self.config.socket, timeout=10)) as client:
             return client.call(f"{NODE}.{method}", parameters)
 
-    def _has_unit(self) -> bool:
+
+class NodeUnit:
+    """The systemd unit of the node whose configuration is `file`. Exits if systemctl fails."""
+
+    def __init__(self, node: str, file: Path) -> None:
+        self.name = f"raftd@{node}"
+        self._file = file
+
+    def exists(self) -> bool:
         return (
-            self.file.parent == Path("/etc/raftd")
+            self._file.parent == Path("/etc/raftd")
             and Path("/run/systemd/system").is_dir()  # sd_booted(3)
-            and self._systemctl("cat").returncode == 0
+            and self._show("LoadState") != "not-found"
         )
 
-    def _demand(self, *words: str) -> None:
+    def is_running_or_enabled(self) -> bool:
+        return self.exists() and (
+            self._show("ActiveState") not in {"inactive", "failed"}
+            or self._show("UnitFileState") == "enabled"
+        )
+
+    def run(self, *words: str) -> str:
+        """Run a systemctl command on the unit, and return its output."""
         done = self._systemctl(*words)
         if done.returncode != 0:
             say.fail(
-                f"{done.stderr.strip()}\nSee `journalctl -u {self._unit}`, then run this again",
+                f"`systemctl {words[0]} {self.name}` failed: {done.stderr.strip()}\n"
+                f"See `journalctl -u {self.name}`, then run this again",
                 ExitStatus.FAILED,
             )
+        return done.stdout.strip()
+
+    def _show(self, name: str) -> str:
+        return self.run("show", "--value", f"--property={name}")
 
     def _systemctl(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = ["systemctl", "--quiet", *words, f"{self._unit}.service"]
+        command = ["systemctl", "--quiet", *words, f"{self.name}.service"]
         return subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
 
 

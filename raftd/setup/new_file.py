@@ -8,9 +8,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
+import shlex
+import shutil
 import tempfile
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import click
@@ -92,7 +96,7 @@ def is_configured() -> bool:
     return not all(map(is_trial, places.configuration_directory().glob("*.toml")))
 
 
-def remove_trial(chosen: Path | None = None) -> None:
+def remove_trial(chosen: Path | None = None, *, warn: bool = True) -> None:
     """Remove the node1.toml of a new installation if nobody has changed it, its node has no data,
     and this host has another configuration. Keep it if it is the `chosen` one."""
     file = places.configuration_directory() / "node1.toml"
@@ -101,14 +105,22 @@ def remove_trial(chosen: Path | None = None) -> None:
     if is_only or is_chosen or not is_trial(file):
         return
     if data := _data(file):
-        say.warning(
-            f"this host still has the example node node1; to remove it: systemctl disable --now "
-            f"raftd@node1; rm -r {file} {data}"
-        )
+        if warn:
+            say.warning(
+                "this host still has the example node node1; disable it with `systemctl disable"
+                f" --now raftd@node1`, which keeps its data in {data}"
+            )
         return
     with suppress(OSError):
         file.unlink()
         click.echo(f"{file}  removed: it was only the package's example configuration")
+
+
+def command_to_set_aside(name: str, data: Path) -> str:
+    """Return a shell command that disables a node and moves its data to an unused path."""
+    paths = (f"{data}.old{number or ''}" for number in count())
+    unused = next(path for path in paths if not os.path.lexists(path))
+    return f"systemctl disable --now raftd@{name}; {shlex.join(['mv', str(data), unused])}"
 
 
 def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
@@ -130,7 +142,11 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
             except ConfigError as error:
                 raise NotWritten(str(error).replace(f"{new}: ", "")) from None
             if old is not None:
-                file.replace(file.with_suffix(".toml.old"))
+                # The file is copied, so that no interruption leaves the node without its settings.
+                copy = shutil.copy2(file, new.with_suffix(".old"))
+                Path(copy).replace(file.with_suffix(".toml.old"))
+            with new.open("rb") as written:
+                os.fsync(written.fileno())
             new.replace(file)
     except OSError as error:
         raise NotWritten(f"cannot write {file}: {error.strerror}") from error
@@ -161,6 +177,7 @@ def _data(file: Path) -> Path | None:
 def _demand_no_data(file: Path) -> None:
     if data := _data(file):
         raise NotWritten(
-            f"{file.stem} has data in {data}; change its members with `raftctl members`, or delete "
-            f"the data if you do not need it: systemctl stop raftd@{file.stem}; rm -r {data}"
+            f"{file.stem} has data in {data}; grow a single node with `raftd init --tokens`, or"
+            " change a cluster's members with `raftctl members`. To start without the data, run"
+            f" `{command_to_set_aside(file.stem, data)}`, and then run this command again"
         )

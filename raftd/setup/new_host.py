@@ -20,6 +20,7 @@ from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.node.keys.keyring import Keyring
 from raftd.raft.configuration import Roster
+from raftd.setup import example_node, single_node
 from raftd.setup.local_node import LocalNode
 from raftd.state_machine import features
 from raftd.transport import guests
@@ -32,6 +33,7 @@ LEADER_TIMEOUT = 20.0
 """Seconds to wait for the leader to reach the new node."""
 PROMOTION_TIMEOUT = 5.0
 """Seconds to wait for the promotion to voter, so that a following `raftctl status` shows it."""
+_USE_RIGHT_HOST = "run `raftd join` there, or use the token for this host"
 
 
 def join(invitation: Invitation) -> dict[str, object]:
@@ -39,7 +41,7 @@ def join(invitation: Invitation) -> dict[str, object]:
     node = LocalNode(name, invitation.address)
     document, keyring = node.read()
     if document is None:
-        node.demand_address("run `raftd join` there, or use the token for this host")
+        node.demand_address(_USE_RIGHT_HOST)
         with node.keys() as store:
             key = store.keyring.key or store.keyring.next_key
             if key is None:
@@ -52,6 +54,8 @@ def join(invitation: Invitation) -> dict[str, object]:
         answer = _ask(node, invitation, keyring.key, has_data=True)
         _refresh(node, keyring.roster, answer.roster)
     else:
+        if single_node.began_without_address(document) and not single_node.has_address(node):
+            node.demand_address(_USE_RIGHT_HOST)
         node.refuse_old_data()
     members = answer.roster.members
     if document is None or not node.old:
@@ -61,8 +65,11 @@ def join(invitation: Invitation) -> dict[str, object]:
             more["join"] = str(Join(answer.cluster_id, members.since[name]))
         node.write_configuration(more)
     started = node.start()
-    if started:
-        _wait(node, answer.roster)
+    try:
+        if started:
+            _wait(node, answer.roster)
+    finally:
+        example_node.warn_if_left(name)
     return {
         "name": name,
         "cluster_id": answer.cluster_id.hex(),

@@ -126,7 +126,7 @@ def test_renewal_removal_and_a_lost_key(site):
     assert "revoke" not in three.ctl("members", "remove", "node3").stdout
     three.until(removed=True)
     token = two.ctl("members", "add", "node3", three.place).stdout
-    assert f"rm -r {three.data}" in three.raftd("join", text=token, status=64).stderr
+    assert f"mv {three.data} " in three.raftd("join", text=token, status=64).stderr
     three.kill()
     for lose in (lambda file: file.write_text("damaged"), Path.unlink):
         lose(three.data / "keys")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftctl.commands.cluster import members_keys, members_units
+from raftctl.commands.cluster import members_keys, members_single, members_units
 from raftctl.output import change_view, status_view, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -110,11 +110,20 @@ def add(session: CommandSession, /, name: str, address: str, voter: bool, **opti
 
     The new member starts as a learner. Unless you specify --learner, it is promoted to a voter when
     it has caught up.
+
+    A single node without an address cannot add members. There, the command prints the `raftd init`
+    command that grows the node into a cluster.
     """
     done = "added {name}; it becomes a voter when it is running and has caught up"
     if not voter:
         done = "added {name} as a learner"
-    _change(session, "add", name, done, address=address, learner=not voter, **options)
+    try:
+        _change(session, "add", name, done, address=address, learner=not voter, **options)
+    except Failure as failure:
+        is_refused = failure.code in {ExitCode.USAGE, ExitCode.REFUSED}
+        if is_refused and (advice := members_single.advice(session, name, address, voter=voter)):
+            raise Failure(advice, failure.code) from failure
+        raise
 
 
 @members.command(examples="raftctl members promote node4")

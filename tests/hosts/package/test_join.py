@@ -59,9 +59,6 @@ def test_six_commands(mixed):
 def test_failures_and_disasters(mixed):
     one, two, three = mixed.values()
     assert "first host in the list" in two.run(*INIT.split(), check=False).stderr
-    one.sh("systemctl start raftd@node1")
-    said = one.run(*INIT.split(), check=False).stderr
-    one.sh(re.search("`(systemctl stop.*?)`", said)[1])
     one.sh(f"umask 077; {INIT}")
     for_two, for_three = _tokens(one.sh(INIT))
     assert "not this host" in two.run("raftd", "join", text=for_three, check=False).stderr

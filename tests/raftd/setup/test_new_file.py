@@ -61,7 +61,7 @@ def test_init_keeps_a_configuration_that_somebody_has_changed(etc: Path) -> None
 def test_init_keeps_the_trial_configuration_of_a_node_with_data(etc: Path, tmp_path: Path) -> None:
     data = tmp_path / "data" / "node1"
     (data / "wal").mkdir(parents=True)
-    assert f"raftd@node1; rm -r {etc}/node1.toml {data}\n" in init_node2().stderr
+    assert f"disable --now raftd@node1`, which keeps its data in {data}\n" in init_node2().stderr
     assert is_trial(etc / "node1.toml")
 
 

@@ -1,0 +1,15 @@
+"""`raftd init --tokens` grows a single node that still runs an earlier release."""
+
+import pytest
+
+from tests.compatibility.upgrade import history, releases
+from tests.system.test_single_node import finish, site, systemd  # noqa: F401 - fixtures
+
+
+@pytest.mark.parametrize("release", [history.SECOND, history.PREVIOUS])
+def test_its_data_reaches_a_new_member(systemd, release):  # noqa: F811
+    systemd.single(releases.source(release))
+    second = finish(systemd)
+    second.start()
+    second.until(leader="node1", voters=1)
+    assert second.ctl("kv", "get", "greeting").stdout.strip() == "hello"

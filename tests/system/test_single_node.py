@@ -1,0 +1,220 @@
+"""`raftd init --tokens` on a host whose single node has data: real daemons, and a fake systemd."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from raftd.config import config
+from raftd.setup.local_node import LocalNode, NodeUnit
+from tests.support.certificates import needs_openssl
+from tests.support.daemons.node import REPOSITORY
+from tests.system.test_join import site  # noqa: F401 - a fixture
+
+pytestmark = needs_openssl
+ALONE = '[members]\nnode1 = ""\n'
+
+
+class Systemd:
+    """Runs raftd@node1 on the host that `single` created last."""
+
+    def __init__(self, hosts, monkeypatch):
+        self.site = hosts
+        self.is_broken = False
+        monkeypatch.setattr(NodeUnit, "exists", lambda unit: unit._file == self.host.config)
+        monkeypatch.setattr(NodeUnit, "_systemctl", lambda _, *words: self._run(*words))
+
+    def single(self, source=REPOSITORY):
+        """Return a running single node that has a stored key and a setting of its own."""
+        self.host = host = self.site.three[0] = self.site.host("node1")
+        self.site.members[0] = f"node1={host.place}"
+        self.is_enabled = False
+        host.config.write_text(f"priority = 7\n{host.config.read_text()}{ALONE}")
+        host.environment["PYTHONPATH"] = str(source)
+        self.start()
+        with host.client() as client:
+            client.put("greeting", "hello")
+        host.environment.clear()  # the next start uses the current code
+        return host
+
+    def start(self):
+        if not self.host.running:
+            self.host.start()
+            self.host.until(writable=True)
+
+    def _run(self, command, *options):
+        shown = ""
+        if self.is_broken:
+            return subprocess.CompletedProcess((), 1, "", "Failed to connect to bus")
+        if command == "show":
+            shown = "active" if self.host.running else "inactive"
+            if "--property=UnitFileState" in options:
+                shown = "enabled" if self.is_enabled else "disabled"
+        else:
+            if command == "restart" and self.host.running:
+                self.host.stop()
+            self.is_enabled |= command == "enable"
+            self.start()
+        return subprocess.CompletedProcess((), 0, shown, "")
+
+
+@pytest.fixture
+def systemd(site, monkeypatch):  # noqa: F811
+    for variable in ("STATE_DIRECTORY", "RUNTIME_DIRECTORY"):  # for a node without these settings
+        monkeypatch.setenv(variable, str(site.three[0].directory))
+    return Systemd(site, monkeypatch)
+
+
+def init(systemd, *members, status=0):
+    words = members or systemd.site.members
+    return systemd.host.raftd("init", "--tokens", *words, status=status)
+
+
+def members_of(host):
+    return {each["name"]: each["address"] for each in host.wait_until_up()["members"]}
+
+
+def finish(systemd):
+    """Run the command, and check that the node has kept everything and admits another host."""
+    tokens = systemd.site.init()
+    assert list(tokens) == [each.partition("=")[0] for each in systemd.site.members[1:]]
+    settings = config.load(systemd.host.config)
+    assert (settings.priority, settings.own_keys, systemd.is_enabled) == (7, True, True)
+    assert systemd.host.ctl("kv", "get", "greeting").stdout.strip() == "hello"
+    second = systemd.site.host("node2")
+    second.raftd("join", text=tokens["node2"])
+    return second
+
+
+def run_advice(host, said):
+    host.raftd(*shlex.split(re.search("`raftd (init .*?)`", said)[1]))
+
+
+def interrupt_at(step, patch):
+    """Interrupt the command before its change number `step`. Returns the changes it has begun."""
+    begun = []
+
+    def wrap(function):
+        def wrapper(self, *words, **more):
+            if words[0] != "GetStatus" and not more.get("dry_run"):
+                begun.append(words)
+                if len(begun) == step:
+                    raise KeyboardInterrupt
+            return function(self, *words, **more)
+
+        return wrapper
+
+    for owner, name in ((LocalNode, "call"), (NodeUnit, "run"), (Path, "replace")):
+        patch.setattr(owner, name, wrap(getattr(owner, name)))
+    return begun
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+def test_it_resumes_after_an_interruption_at_any_step(systemd, monkeypatch, reboots):
+    del systemd.site.members[2]  # a third member would only repeat the steps for the second
+    systemd.single()
+    with monkeypatch.context() as patch:
+        steps = interrupt_at(None, patch)
+        init(systemd)
+    assert len(steps) >= 8
+    for step in range(1, len(steps) + 1):
+        systemd.host.kill()
+        host = systemd.single()
+        with monkeypatch.context() as patch:
+            interrupt_at(step, patch)
+            init(systemd, status=1)
+        if reboots:
+            host.kill()
+        finish(systemd)
+
+
+def test_it_resumes_if_the_node_is_killed_while_it_generates_its_key(systemd):
+    host = systemd.single()
+    host.ctl("members", "set-address", "node1", f"tls+tcp://{host.place}")
+    with host.client() as client:
+        client.call("Node.RenewKeys", first=True)
+    host.kill()
+    finish(systemd)
+
+
+def test_a_stopped_node_whose_file_was_prepared_for_the_cluster(systemd):
+    host = systemd.single()
+    host.stop()
+    listen = f'listen = "tls+tcp://{host.place}"\n'
+    host.config.write_text(listen + host.config.read_text().removesuffix(ALONE))
+    finish(systemd)
+    assert listen in host.config.read_text()
+
+
+def test_mistakes_change_nothing(systemd):
+    host = systemd.single()
+    before = host.config.read_text(), host.pid, members_of(host)
+    assert "not this host" in init(systemd, "node1=203.0.113.9", status=64).stderr
+    with socket.create_server(("127.0.0.1", int(host.place.partition(":")[2]))):
+        assert host.place in init(systemd, status=75).stderr
+    assert (host.config.read_text(), host.pid, members_of(host)) == before
+    assert host.keyring.roster is None
+
+
+def test_it_does_not_begin_on_a_node_with_an_address(systemd):
+    host = systemd.single()
+    url = f"tcp://{host.place}"
+    host.ctl("members", "set-address", "node1", url)
+    assert f"node1={url}" in init(systemd, status=64).stderr
+    host.stop()
+    assert f"node1={url}" in init(systemd, status=64).stderr
+    host.config.write_text(host.config.read_text().replace('node1 = ""', f'node1 = "{url}"'))
+    assert "raftctl members" in init(systemd, "--force", *systemd.site.members, status=64).stderr
+    assert (members_of(host), host.keyring.roster) == ({"node1": url}, None)
+
+
+def test_repeating_it_does_not_change_a_cluster(systemd):
+    host = systemd.single()
+    finish(systemd)
+    host.ctl("members", "remove", "node3")
+    before = host.pid, members_of(host)
+    assert systemd.site.init() == {}
+    init(systemd, systemd.site.members[0], "other=127.0.0.1:1", status=64)
+    assert (host.pid, members_of(host)) == before
+
+
+def test_without_systemd_the_administrator_restarts_the_node(systemd, monkeypatch):
+    host = systemd.single()
+    monkeypatch.setattr(NodeUnit, "exists", lambda _: False)
+    assert f"raftd run --config {host.config}" in init(systemd, status=75).stderr
+    host.stop()
+    systemd.start()
+    assert list(systemd.site.init()) == ["node2", "node3"]
+
+
+def test_another_name_for_the_first_node(systemd):
+    host = systemd.single()
+    members = f"alpha={host.place}", "node1=127.0.0.1:1"
+    systemd.is_broken = True
+    assert "Failed to connect" in init(systemd, *members, status=1).stderr
+    systemd.is_broken = False
+    assert "`systemctl disable --now raftd@node1`" in init(systemd, *members, status=64).stderr
+    host.stop()
+    systemd.is_enabled = True
+    said = init(systemd, *members, status=64).stderr
+    assert not list(host.directory.parent.rglob("alpha*"))
+    run_advice(host, said)
+    assert members_of(host)["node1"] == f"tls+tcp://{host.place}"
+
+
+def test_members_add_prints_the_command(systemd):
+    host = systemd.single()
+    for words, status, expected in (
+        ("node2 127.0.0.2", 2, "`raftd init --tokens node1=127.0.0.1 node2=127.0.0.2`"),
+        ("node2 tcp://127.0.0.2:9", 6, "node1=127.0.0.1 node2=tcp://127.0.0.2:9`"),
+        ("node2 127.0.0.2 --learner", 2, "node1=127.0.0.1`; then run `raftctl members add"),
+        ("node1 127.0.0.2", 2, "choose another name"),
+        ("node2 127.0.0.2:x", 2, "the port is not a number"),
+        ("no/de 127.0.0.2", 2, "not a valid name"),
+    ):
+        assert expected in host.ctl("members", "add", *words.split(), status=status).stderr
