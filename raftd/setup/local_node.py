@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import subprocess
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -24,6 +23,7 @@ from raftd.client.protocol import NODE
 from raftd.config import join, places, say
 from raftd.config.config import Config, ConfigError, from_settings
 from raftd.exit_status import ExitStatus
+from raftd.ha.base import programs
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.setup import hosts, new_file
 from raftd.storage.directory import Directory, NodeDocument, node_in
@@ -171,21 +171,19 @@ class NodeUnit:
 
     def run(self, *words: str) -> str:
         """Run a systemctl command on the unit, and return its output."""
-        done = self._systemctl(*words)
-        if done.returncode != 0:
+        command = ("systemctl", *words, "--quiet", f"{self.name}.service")
+        timeout_s = programs.QUERY_S if words[0] == "show" else programs.JOB_S
+        try:
+            return programs.run(*command, timeout_s=timeout_s).strip()
+        except programs.ProgramFailed as failure:
             say.fail(
-                f"`systemctl {words[0]} {self.name}` failed: {done.stderr.strip()}\n"
+                f"cannot {words[0]} {self.name}: {failure}\n"
                 f"See `journalctl -u {self.name}`, then run this again",
                 ExitStatus.FAILED,
             )
-        return done.stdout.strip()
 
     def _show(self, name: str) -> str:
         return self.run("show", "--value", f"--property={name}")
-
-    def _systemctl(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = ["systemctl", "--quiet", *words, f"{self.name}.service"]
-        return subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
 
 
 @contextmanager

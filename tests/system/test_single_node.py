@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 import shlex
 import socket
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from raftd.config import config
+from raftd.ha.base import programs
 from raftd.setup.local_node import LocalNode, NodeUnit
 from tests.support.certificates import needs_openssl
-from tests.support.daemons.node import REPOSITORY
+from tests.support.paths import REPOSITORY
 from tests.system.test_join import site  # noqa: F401 - a fixture
 
 pytestmark = needs_openssl
@@ -27,7 +27,7 @@ class Systemd:
         self.site = hosts
         self.is_broken = False
         monkeypatch.setattr(NodeUnit, "exists", lambda unit: unit._file == self.host.config)
-        monkeypatch.setattr(NodeUnit, "_systemctl", lambda _, *words: self._run(*words))
+        monkeypatch.setattr(programs, "run", lambda _, *words, timeout_s: self._run(*words))
 
     def single(self, source=REPOSITORY):
         """Return a running single node that has a stored key and a setting of its own."""
@@ -50,7 +50,7 @@ class Systemd:
     def _run(self, command, *options):
         shown = ""
         if self.is_broken:
-            return subprocess.CompletedProcess((), 1, "", "Failed to connect to bus")
+            raise programs.ProgramFailed("Failed to connect to bus", 1)
         if command == "show":
             shown = "active" if self.host.running else "inactive"
             if "--property=UnitFileState" in options:
@@ -60,7 +60,7 @@ class Systemd:
                 self.host.stop()
             self.is_enabled |= command == "enable"
             self.start()
-        return subprocess.CompletedProcess((), 0, shown, "")
+        return shown
 
 
 @pytest.fixture
