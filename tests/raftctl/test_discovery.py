@@ -113,6 +113,14 @@ def test_a_node_that_is_set_up_but_was_never_started_is_named(
 
 
 @pytest.mark.system
+def test_an_enabled_node_is_suggested_before_a_disabled_one(host: Host, raftctl: Raftctl) -> None:
+    _units(host, node1="inactive dead", node2="inactive dead")
+    with (host.directory / "units").open("a") as units:
+        units.write("UnitFileState=enabled\n")
+    assert "`systemctl start raftd@node2`" in raftctl("status").err
+
+
+@pytest.mark.system
 def test_a_unit_that_has_failed_is_told_first(host: Host, raftctl: Raftctl) -> None:
     _units(host, node1="inactive dead", node2="failed failed")
     result = raftctl("status")

@@ -33,13 +33,14 @@ def finding(node: str | None) -> tuple[str, str] | None:
     The second string is the unit's last log line if the unit has failed, and empty otherwise."""
     # --all includes stopped units, but only those that systemd has loaded. Others must be named.
     known = [f"raftd@{file.removesuffix('.toml')}.service" for file in _configurations()]
-    properties = "--property=Id,ActiveState,SubState"
+    properties = "--property=Id,ActiveState,SubState,UnitFileState"
     try:
         shown = _show("--all", properties, "raftd@*.service", *known)
     except Failure as failure:
         return f"{failure}; run `systemctl status 'raftd@*'`", ""
     units: dict[str, str] = {}
-    for block in shown.split("\n\n"):
+    # Enabled nodes come first. The host may also have the disabled example node.
+    for block in sorted(shown.split("\n\n"), key=lambda each: "UnitFileState=enabled" not in each):
         found = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
         unit = found.get("Id", "").removesuffix(".service")
         if node is None or unit == f"raftd@{node}":
