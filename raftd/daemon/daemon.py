@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
-from raftd.daemon import formats, own_keys, ports, process, readiness
+from raftd.daemon import formats, own_keys, ports, process, readiness, reserve
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.recording import Recording, recording
 from raftd.daemon.systemd import ServiceManager, status_line
@@ -75,6 +75,7 @@ def run(config: Config) -> int:
             with closing(store), recording() as record:
                 process.settle_memory()
                 trio.run(_run, config, disk, store, own, keys, record)
+            reserve.keep(config.data_dir)
             clean = True
         finally:
             _close_disk(disk, clean=clean)
@@ -102,8 +103,13 @@ def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, S
         segment_bytes=config.limits.segment_bytes,
         tail_bytes=config.limits.log_memory_bytes,
     )
+
+    def open_state() -> SqliteState:
+        reserve.release(config.data_dir)
+        return SqliteState(config.data_dir / "state")
+
     with ExitStack() as on_failure:
-        opened = open_data(open_disk, partial(SqliteState, config.data_dir / "state"), on_failure)
+        opened = open_data(open_disk, open_state, on_failure)
         on_failure.pop_all()
     return opened
 

@@ -10,7 +10,7 @@
     wal/         raftd.storage.segment
     snapshots/   raftd.storage.snapshots
     sessions/    raftd.api.leases.session_files; missing until a client has asked for such a file
-    state/       raftd.state_machine.database
+    state/       raftd.state_machine.database and raftd.daemon.reserve
 
 `node-id` is written first, with incarnation 0. While the incarnation is 0, the node has neither
 voted nor acknowledged anything, and a start recreates all other files. Later, all files must exist.

@@ -60,6 +60,30 @@ def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
     assert_linearizable(recorder.operations())
 
 
+@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
+def test_the_only_voter_starts_although_its_disk_filled_up_while_it_was_stopped(kind: str) -> None:
+    with Cluster(1, limits=LIMITS) as cluster:
+        (node,) = cluster
+        cluster.belongings.enter_context(mounted(kind, node.data, 24))
+        cluster.start().wait_until_writable(node, "a", "1")
+        for number in range(3):
+            node.stop()
+            fill(node.data / f"filler{number}")
+            node.start()
+            wait_until(lambda: not node.running or node.status(), "it starts, or does not")
+            assert node.running, node.log_of_this_life
+            wait_until(lambda: _has_disk_finding(node), "it reports the lack of space")
+        (node.data / "filler0").unlink()
+        cluster.wait_until_writable(node, "b", "2")
+        with node.client() as client:
+            assert client.get("a") == "1"
+
+
+def _has_disk_finding(node: Node) -> bool:
+    codes = {each["code"] for each in node.wait_until_up()["findings"]}
+    return not codes.isdisjoint({"disk-low", "disk-full"})
+
+
 def test_start_on_a_full_disk() -> None:
     """pitfall 67: it either starts or ends, and reports the problem. With space, it works."""
     with small_cluster("tmpfs") as cluster:

@@ -41,6 +41,11 @@ def test_the_single_node_works_immediately_and_grows_with_its_data(hosts):
         status = one.sh(f"systemctl {action} raftd@node1 && raftctl -o json status")
         assert json.loads(status)["writable"]
     one.sh("raftctl kv put greeting hello")
+    one.sh("systemctl stop raftd@node1")
+    one.fill_disk()
+    one.sh("systemctl start raftd@node1")
+    one.until("raftctl doctor | grep -E 'disk-(low|full)'")
+    one.free_disk()
     result = json.loads(one.out(*init(*hosts), "-o", "json"))
     assert result.keys() == {"name", "configuration", "tokens"}
     assert one.sh("ls /etc/raftd") == "node1.toml"
