@@ -70,8 +70,8 @@ def _start(command: Sequence[str], more: Mapping[str, str], mask: set[int | sign
     except (OSError, ValueError) as error:
         is_missing = isinstance(error, FileNotFoundError)
         code = ExitCode.NO_COMMAND if is_missing else ExitCode.CANNOT_RUN
-        sentence = f"cannot run {command[0]}: {getattr(error, 'strerror', None) or error}"
-        raise Failure(sentence, code) from None
+        message = f"cannot run {command[0]}: {getattr(error, 'strerror', None) or error}"
+        raise Failure(message, code) from None
     child.returncode = 0  # `_wait` waits for it
     return child.pid
 

@@ -160,34 +160,34 @@ def _report(error: Exception) -> int:
             return _print_error(f"cannot continue: {error.strerror or error}", ExitCode.FAILED)
     if os.environ.get("RAFTCTL_DEBUG"):
         raise error
-    sentence = (
+    message = (
         f"unexpected error: {type(error).__name__}: {error}; set RAFTCTL_DEBUG=1 for a traceback"
     )
-    return _fail(sentence, ExitCode.FAILED)
+    return _fail(message, ExitCode.FAILED)
 
 
 def _usage(error: click.UsageError) -> int:
-    sentence = error.format_message()
+    message = error.format_message()
     if isinstance(error, click.NoSuchOption):
         from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
 
-        sentence = suggestions.no_option(error.option_name, error.possibilities or ())
-    code = _fail(sentence, ExitCode(error.exit_code))
+        message = suggestions.no_option(error.option_name, error.possibilities or ())
+    code = _fail(message, ExitCode(error.exit_code))
     if error.ctx is not None:
         print(f"Try '{error.ctx.command_path} --help'.", file=sys.stderr)
     return code
 
 
-def _fail(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
+def _fail(message: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
     """Flush standard output, then print an error with each note on its own line."""
     if sys.stdout is not None:
         sys.stdout.flush()
-    return _print_error(sentence, code, notes)
+    return _print_error(message, code, notes)
 
 
-def _print_error(sentence: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
+def _print_error(message: str, code: ExitCode, notes: Sequence[str] = ()) -> int:
     try:
-        print(f"raftctl: {clean(sentence)}", *map(clean, notes), sep="\n", file=sys.stderr)
+        print(f"raftctl: {clean(message)}", *map(clean, notes), sep="\n", file=sys.stderr)
     except OSError:
         _discard(sys.stderr)
     return code

@@ -40,8 +40,8 @@ def decode(text: str, parse: Callable[[str], dict[str, Any]] = tomllib.loads) ->
         raise ValueError("is nested too deeply; two levels are enough") from None
     except ValueError as error:
         twice = _given_twice(text) if re.search("overwrite|twice", str(error)) else None
-        sentence = twice or f"is not valid TOML: {error}{_place(text, str(error))}; fix the syntax"
-        raise ValueError(sentence) from None
+        message = twice or f"is not valid TOML: {error}{_place(text, str(error))}; fix the syntax"
+        raise ValueError(message) from None
 
 
 def _place(text: str, message: str) -> str:

@@ -29,12 +29,12 @@ def evaluate(status: Status) -> tuple[State, str]:
     if not found:
         tolerated = status_view.tolerated(status)
         return State.OK, f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
-    state, sentence = state_of(found), findings.sentence(found[0])
+    state, message = state_of(found), findings.message(found[0])
     if state is State.UNKNOWN:
-        sentence = f"the state of services and jobs is unknown: {sentence}"
+        message = f"the state of services and jobs is unknown: {message}"
     if len(found) > 1 and status["writable"]:
-        sentence += f" (and {len(found) - 1} more: see raftctl status)"
-    return state, sentence
+        message += f" (and {len(found) - 1} more: see raftctl status)"
+    return state, message
 
 
 def state_of(found: list[Finding]) -> State:

@@ -33,8 +33,8 @@ _ETCD_NAMES = {"if": "compare", "success": "then", "else": "otherwise", "failure
 
 
 class _Wrong(Exception):
-    def __init__(self, where: str, sentence: str) -> None:
-        super().__init__(f"{where.lstrip('.')}: {sentence}" if where else sentence)
+    def __init__(self, where: str, message: str) -> None:
+        super().__init__(f"{where.lstrip('.')}: {message}" if where else message)
 
 
 def read(file: str, *, base64: bool) -> dict[str, Any]:
@@ -46,20 +46,20 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
         # An object becomes a tuple of pairs, because a dict would hide a repeated field.
         return _Reader(base64).txn(json.loads(data, object_pairs_hook=tuple), "")
     except _Wrong as wrong:
-        sentence = f"{file}: {wrong}"
+        message = f"{file}: {wrong}"
     except json.JSONDecodeError as error:
         place = excerpt(error.doc, error.lineno, error.colno)
-        sentence = f"{file} is not JSON: {error.msg} (column {error.colno}): {place}"
+        message = f"{file} is not JSON: {error.msg} (column {error.colno}): {place}"
         before, after = error.doc[: error.pos].rstrip(), error.doc[error.pos :]
         if before.endswith(",") and after.startswith(("}", "]")):
-            sentence += "; remove the comma before the closing bracket"
+            message += "; remove the comma before the closing bracket"
     except UnicodeDecodeError as error:
-        sentence = f"{file} is not UTF-8 at byte {error.start}; save it as UTF-8"
+        message = f"{file} is not UTF-8 at byte {error.start}; save it as UTF-8"
     except RecursionError:
-        sentence = f"{file} is not JSON: it is nested too deeply"
+        message = f"{file} is not JSON: it is nested too deeply"
     except ValueError:
-        sentence = f"{file} is not JSON: a number is too large"
-    raise Failure(sentence, ExitCode.USAGE)
+        message = f"{file} is not JSON: a number is too large"
+    raise Failure(message, ExitCode.USAGE)
 
 
 class _Reader:

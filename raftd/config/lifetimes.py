@@ -59,10 +59,10 @@ def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
     return [each for each in found if each]
 
 
-def summary(sentences: list[str]) -> str | None:
+def summary(messages: list[str]) -> str | None:
     """Join the first few warnings into the cause of one finding. Return None if there are none."""
-    more = [f"And {len(sentences) - _NAMED} more"] if len(sentences) > _NAMED else []
-    return ". ".join([*sentences[:_NAMED], *more]) or None
+    more = [f"And {len(messages) - _NAMED} more"] if len(messages) > _NAMED else []
+    return ". ".join([*messages[:_NAMED], *more]) or None
 
 
 @lru_cache(maxsize=8)

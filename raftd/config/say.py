@@ -12,19 +12,19 @@ from raftd.exit_status import ExitStatus
 from raftd.journal import levels
 
 
-def error(sentence: str) -> None:
-    _say(logging.ERROR, f"error: {sentence}")
+def error(message: str) -> None:
+    _say(logging.ERROR, f"error: {message}")
 
 
-def fail(sentence: str, status: ExitStatus) -> NoReturn:
+def fail(message: str, status: ExitStatus) -> NoReturn:
     """Print an error and exit with `status`."""
-    error(sentence)
+    error(message)
     sys.exit(status)
 
 
-def warning(sentence: str) -> None:
-    _say(logging.WARNING, f"warning: {sentence}")
+def warning(message: str) -> None:
+    _say(logging.WARNING, f"warning: {message}")
 
 
-def _say(level: int, sentence: str) -> None:
-    click.echo(f"{levels.priority(level)}{sentence}", err=True)
+def _say(level: int, message: str) -> None:
+    click.echo(f"{levels.priority(level)}{message}", err=True)

@@ -127,8 +127,8 @@ class Admission:
             return Caller.remote(client_list.PLAINTEXT + client.host, hash(client.host))
         entry = self._list.entry(client)
         if entry is _UNLISTED and self._list.is_current and not self.has_password(client.name):
-            sentence = 'client "%s" at %s has no permissions; run `raftctl clients add`'
-            log.warning(sentence, client.name, client.host)
+            message = 'client "%s" at %s has no permissions; run `raftctl clients add`'
+            log.warning(message, client.name, client.host)
         rights = entry.rights(is_current=self._list.is_current)
         revision = self._list.revisions.get(client.name, 0)
         return Caller.remote(client.name, hash(client.host), rights, revision)

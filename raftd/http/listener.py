@@ -171,11 +171,11 @@ class Listener:
             reason = self.tls.reason_for(error)
             self._warn("the TLS handshake with the client at %s failed: %s", client.host, reason)
 
-    def _warn(self, sentence: str, *arguments: object) -> None:
+    def _warn(self, message: str, *arguments: object) -> None:
         """Log each kind of message as a warning at most once a minute, and otherwise as debug."""
         now = self.scheduler.now
-        if now >= self._silent_until.get(sentence, -math.inf):
-            self._silent_until[sentence] = now + _WARNING_INTERVAL
-            log.warning(sentence, *arguments)
+        if now >= self._silent_until.get(message, -math.inf):
+            self._silent_until[message] = now + _WARNING_INTERVAL
+            log.warning(message, *arguments)
         else:
-            log.debug(sentence, *arguments)
+            log.debug(message, *arguments)

@@ -151,15 +151,15 @@ class _OneLine(logging.Formatter):
             head = f"<{PRIORITIES.get(record.levelno, CRITICAL)}>{module}: "
         else:
             head = f"{self.formatTime(record)} {record.levelname.lower():7} {module}: "
-        return "\n".join(head + line for line in _sentences(record))
+        return "\n".join(head + line for line in _message_lines(record))
 
 
 def _message(record: logging.LogRecord) -> str:
     """Return the text for the journal, which stores level and time itself and allows newlines."""
-    return f"{record.name.removeprefix('raftd.')}: " + "\n".join(_sentences(record))
+    return f"{record.name.removeprefix('raftd.')}: " + "\n".join(_message_lines(record))
 
 
-def _sentences(record: logging.LogRecord) -> list[str]:
+def _message_lines(record: logging.LogRecord) -> list[str]:
     """Return the lines of the message and its traceback, with unprintable characters escaped."""
     lines = [record.getMessage()]
     if record.exc_info:

@@ -163,8 +163,8 @@ class _Supervisor:
         text = f"{name:{self._width}} |"
         return text if number is None else click.style(text, fg=_COLOURS[number % len(_COLOURS)])
 
-    def _say(self, sentence: str) -> None:
-        self._write(click.style(self._prefix("cluster", None), bold=True), sentence)
+    def _say(self, message: str) -> None:
+        self._write(click.style(self._prefix("cluster", None), bold=True), message)
 
     def _write(self, prefix: str, line: str) -> None:
         """Write to stdout, in colour if that is a terminal. Stop all nodes if nobody reads it."""

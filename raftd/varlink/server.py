@@ -193,9 +193,9 @@ class _Server:
             self._budget.discard(connection)
             self._client_left.set()
 
-    def _warn(self, sentence: str, *arguments: object) -> None:
+    def _warn(self, template: str, *arguments: object) -> None:
         """Log a warning, at most once a minute: clients that try again must not fill the log."""
         now = trio.current_time()
         if now >= self._silent_until:
             self._silent_until = now + _WARNING_SECONDS
-            logger.warning(sentence, *arguments)
+            logger.warning(template, *arguments)

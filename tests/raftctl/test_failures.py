@@ -177,7 +177,7 @@ def test_each_error_of_the_daemon_has_a_sentence_and_an_exit_code(
 
 
 def test_every_error_of_the_interfaces_has_a_sentence() -> None:
-    told = set(call_errors._SENTENCES)
+    told = set(call_errors._MESSAGES)
     for name in INTERFACES[1:]:
         errors = re.findall(r"^error (\w+)", interface_text(name), re.MULTILINE)
         assert {f"{name}.{error}" for error in errors} <= told

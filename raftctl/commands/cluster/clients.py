@@ -211,8 +211,8 @@ def remove(session: CommandSession, /, name: str) -> None:
     parameters = {"name": name, "timeout_ms": session.timeout_ms}
     answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)
     if not answer["existed"]:
-        sentence = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
+        raise Failure(message, ExitCode.NOT_FOUND)
     warnings = answer.get("warnings", [])  # a node of 0.3.0 has none
     for warning in warnings:
         _warn(warning)
@@ -234,8 +234,8 @@ def ca(session: CommandSession) -> None:
     found = [each for each in answer["authorities"] if each.get("certificate")]
     why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
     if not found:
-        sentence = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
+        raise Failure(message, ExitCode.REFUSED)
     if missing := [each["member"] for each in answer["authorities"] if each not in found]:
         _warn(f"this file has no CA certificate for {', '.join(missing)}: {why}")
     for each in found:
@@ -245,8 +245,8 @@ def ca(session: CommandSession) -> None:
             session.printer.lines(map(clean, each["certificate"].splitlines()))
 
 
-def _warn(sentence: str) -> None:
-    print(f"raftctl: warning: {clean(sentence)}", file=sys.stderr)
+def _warn(message: str) -> None:
+    print(f"raftctl: warning: {clean(message)}", file=sys.stderr)
 
 
 def _credentials(client: dict[str, Any]) -> str:

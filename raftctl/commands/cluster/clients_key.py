@@ -69,8 +69,8 @@ def _create(*files: tuple[str, int, str]) -> None:
                     file.flush()
                     os.fsync(handle)
             except FileExistsError:
-                sentence = f"{path} already exists: move it away, or choose another name"
-                raise Failure(sentence, ExitCode.REFUSED) from None
+                message = f"{path} already exists: move it away, or choose another name"
+                raise Failure(message, ExitCode.REFUSED) from None
             except OSError as error:
                 raise Failure(f"cannot write {path}: {error.strerror}") from None
         undo.pop_all()

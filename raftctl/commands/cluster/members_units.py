@@ -81,10 +81,10 @@ def _moves(found: Survey, unit: str, node: str) -> bool:
 
 def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:
     """Return one sentence for each service that `node` holds or held."""
-    return [clean(_sentence(*each, node, is_removed=is_removed)) for each in units.items()]
+    return [clean(_message(*each, node, is_removed=is_removed)) for each in units.items()]
 
 
-def _sentence(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> str:
+def _message(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> str:
     if holder.node != node:
         return f"{unit} has moved to {holder.node}"
     if holder.status.is_held:

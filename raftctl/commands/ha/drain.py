@@ -52,11 +52,11 @@ def drain(session: CommandSession, name: str | None, force: bool) -> None:
         found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
         session.printer.json({"name": who, "drained": True, "units": found})
     for unit, each in () if session.json else units:
-        sentence = f"{unit} {each.state} on {each.node}"
+        message = f"{unit} {each.state} on {each.node}"
         if each.node == who:
             why = "it is in maintenance mode" if each.status.is_held else "no other node can run it"
-            sentence = f"{unit} stays on {who}, because {why}"
-        session.printer.lines([clean(sentence)])
+            message = f"{unit} stays on {who}, because {why}"
+        session.printer.lines([clean(message)])
 
 
 def _move_units(

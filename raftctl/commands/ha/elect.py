@@ -45,10 +45,10 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> Non
         _check_set(name, saves=prepare)
         if prepare:
             return
-        sentence = (
+        message = (
             f"only systemd can start the agent: run `systemctl enable --now {service_for(name)}`"
         )
-        raise Failure(sentence, ExitCode.USAGE)
+        raise Failure(message, ExitCode.USAGE)
     run_agent(name, session.node, session.socket, only_stops=stops)
 
 

@@ -63,8 +63,8 @@ def jobs(session: CommandSession, name: str | None, count: int | None) -> None:
     else:
         runs = [(name, run) for run in claims.last_runs(session, name, count or _DEFAULT_COUNT)]
         if not runs:
-            sentence = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
-            raise Failure(sentence, ExitCode.NOT_FOUND)
+            message = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
+            raise Failure(message, ExitCode.NOT_FOUND)
     losses = Losses(session)
     runs = [*_with_losses(runs, losses)]
     ahead_ms = [each.get("clock_ms") for each in losses.status["members"]]

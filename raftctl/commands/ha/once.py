@@ -144,19 +144,19 @@ def _skip(name: str, last: Run, *, has_command: bool) -> int:
 
 
 def _not_due(name: str, last: Run) -> str:
-    sentence = f"{name} is not due: {last.node} ran it at {formats.moment(last.started_ms)}"
+    message = f"{name} is not due: {last.node} ran it at {formats.moment(last.started_ms)}"
     if not last.has_failed:
-        return sentence
+        return message
     how = f"was lost ({last.lost})" if last.lost else f"failed ({last.result})"
     return (
-        f"{sentence}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or run"
+        f"{message}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or run"
         f" `raftctl kv delete {JOBS}{name}` and start it again"
     )
 
 
-def _warn(sentence: str) -> None:
+def _warn(message: str) -> None:
     with suppress(OSError):
-        print(f"raftctl: {clean(sentence)}", file=sys.stderr)
+        print(f"raftctl: {clean(message)}", file=sys.stderr)
 
 
 @contextmanager
@@ -173,8 +173,8 @@ def _or_cannot_tell() -> Iterator[None]:
         failure.code = ExitCode.CANNOT_TELL
         raise
     except Exception as error:
-        sentence = f"unexpected: {type(error).__name__}: {error}"
-        raise Failure(sentence, ExitCode.CANNOT_TELL) from error
+        message = f"unexpected: {type(error).__name__}: {error}"
+        raise Failure(message, ExitCode.CANNOT_TELL) from error
 
 
 def _run(job: Job, run: str, command: Sequence[str]) -> int:

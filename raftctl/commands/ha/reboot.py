@@ -100,11 +100,11 @@ def reboot(
 
 def _check(host: RebootHost, *, when_needed: bool) -> None:
     if os.geteuid() != 0:
-        sentence = "not permitted: only root can reboot this host; use sudo"
-        raise Failure(sentence, ExitCode.NOT_PERMITTED)
+        message = "not permitted: only root can reboot this host; use sudo"
+        raise Failure(message, ExitCode.NOT_PERMITTED)
     if not when_needed and not host.is_timer_enabled():
-        sentence = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
-        raise Failure(f"{sentence}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
+        message = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
+        raise Failure(f"{message}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
 
 
 def _why_not(host: RebootHost, hours: Window | None) -> str | None:
@@ -115,11 +115,11 @@ def _why_not(host: RebootHost, hours: Window | None) -> str | None:
     return None
 
 
-def say_event(session: CommandSession, event: str, sentence: str) -> None:
+def say_event(session: CommandSession, event: str, message: str) -> None:
     if session.json:
-        session.printer.json({"event": event, "message": sentence})
+        session.printer.json({"event": event, "message": message})
     elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
-        session.printer.lines([clean(sentence)])
+        session.printer.lines([clean(message)])
     with suppress(ReaderGone, Failure):  # An output error must not cancel the reboot.
         session.printer.flush()
 

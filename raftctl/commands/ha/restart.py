@@ -41,8 +41,8 @@ def restart(session: CommandSession, wait: int | None) -> None:
     0.4, or if --wait times out. The exit status is 1 if the node is not healthy after the restart.
     """
     if os.geteuid() != 0:
-        sentence = "not permitted: only root can restart a node; use sudo"
-        raise Failure(sentence, ExitCode.NOT_PERMITTED)
+        message = "not permitted: only root can restart a node; use sudo"
+        raise Failure(message, ExitCode.NOT_PERMITTED)
     unit, host, say = _unit(session), RebootHost(), partial(say_event, session)
 
     def step() -> None:
@@ -56,6 +56,6 @@ def _unit(session: CommandSession) -> str:
     """Return the systemd unit of the node. Raises Failure."""
     socket = Path(discovery.find(session.node, session.socket)).resolve()
     if socket.parent.parent != Path(sockets.SYSTEM_DIRECTORY).resolve():
-        sentence = f"the node at {socket} is not a raftd@ service: restart its process yourself"
-        raise Failure(sentence, ExitCode.USAGE)
+        message = f"the node at {socket} is not a raftd@ service: restart its process yourself"
+        raise Failure(message, ExitCode.USAGE)
     return f"raftd@{socket.parent.name}"

@@ -185,28 +185,28 @@ def _check(session: CommandSession, found: Survey, name: str, node: str) -> None
         status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
         reachable = {member["name"]: member["reachable"] for member in status["members"]}
         if node not in reachable:
-            sentence = f'member "{node}" does not exist: run `raftctl members` to list the members'
-            raise Failure(sentence, ExitCode.NOT_FOUND)
+            message = f'member "{node}" does not exist: run `raftctl members` to list the members'
+            raise Failure(message, ExitCode.NOT_FOUND)
         why = f"enable {service_for(name)} there" if reachable[node] else "it does not respond"
-        sentence = f"{node} cannot run {name}: {why}"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{node} cannot run {name}: {why}"
+        raise Failure(message, ExitCode.REFUSED)
     if node in found.drained:
         raise Failure(f"{node} is drained: first run `raftctl undrain {node}`", ExitCode.REFUSED)
     if candidate.status in {Status.CANNOT_START, Status.UNFIT, Status.PART}:
         raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
     if candidate.has_failed and candidate.status is not Status.BROKEN:
-        sentence = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
+        raise Failure(message, ExitCode.REFUSED)
 
 
 def _check_movable(found: Survey, name: str) -> None:
     holder = found.units[name][0]
     if found.is_held(name):
-        sentence = f"{name} is held on {holder.node}: first run `raftctl units resume {name}`"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{name} is held on {holder.node}: first run `raftctl units resume {name}`"
+        raise Failure(message, ExitCode.REFUSED)
     if holder.status is Status.STUCK:
-        sentence = f"{holder.node} {holder.state}, so it keeps {name}: see its journal for details"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{holder.node} {holder.state}, so it keeps {name}: see its journal for details"
+        raise Failure(message, ExitCode.REFUSED)
     if holder.status is Status.PART:
         raise Failure(
             f"{name} {holder.state} on {holder.node}: move that set instead", ExitCode.REFUSED
@@ -224,8 +224,8 @@ def _wait(session: CommandSession, name: str, before: str, node: str) -> None:
             return None
         if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
             return True if holder.status is Status.RUNS else None
-        sentence = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
+        message = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
         now = "" if holder.node == node else f". The holder is now {holder.node}"
-        raise Failure(f"{sentence}{now}")
+        raise Failure(f"{message}{now}")
 
     survey.until(session, runs, before, [name] if before != node else [])

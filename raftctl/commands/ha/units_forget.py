@@ -39,8 +39,8 @@ def forget(session: CommandSession, unit: str) -> None:
         each for each in (SERVICES, HOLDERS, PREFERENCES, MOVES) if name in below(session, each)
     ]
     if not known:
-        sentence = f"there are no records of {name}: `raftctl doctor` lists services that are down"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"there are no records of {name}: `raftctl doctor` lists services that are down"
+        raise Failure(message, ExitCode.NOT_FOUND)
     survey.do(session, calls.txn(Txn([], [Delete(f"{each}{name}") for each in known])))
     if session.json:
         session.printer.json({"unit": name, "forgotten": True})

@@ -48,17 +48,17 @@ def hold(session: CommandSession, unit: str) -> None:
     finally:
         is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
     if found is None or is_withdrawn:
-        sentence = (
+        message = (
             f"{name} is not held, because {asked.node} did not confirm the request. If its agent"
             f" predates an upgrade, run `systemctl reload {service_for(name)}` there"
         )
-        raise Failure(sentence, ExitCode.REFUSED)
+        raise Failure(message, ExitCode.REFUSED)
     if found.step == RESUMING:
-        sentence = f"{name} is being resumed: try again when {found.node} has confirmed that"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{name} is being resumed: try again when {found.node} has confirmed that"
+        raise Failure(message, ExitCode.REFUSED)
     if found.step != SAVED:
-        sentence = f"{found.node} has not yet saved the hold of {name}: run this command again"
-        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
+        message = f"{found.node} has not yet saved the hold of {name}: run this command again"
+        raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
     _print(session, name, found.node, f"{name} is held on {found.node}", held=True)
 
 
@@ -84,20 +84,20 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
     if found is None:
         _print(session, name, _holder(session, name), f"{name} is not held", held=False)
         return
-    node, sentence = found.node, f"{name} is no longer held"
+    node, message = found.node, f"{name} is no longer held"
     while found is not None and not _begin_resuming(session, name, found):
         found = _read(session, name)
     if found is not None and force:
         survey.do(session, calls.revoke(found.lease))
-        sentence += f". Make sure that {node} is powered off: it may still be running {name}"
+        message += f". Make sure that {node} is powered off: it may still be running {name}"
     elif found is not None and not _ends(session, name, found.lease):
-        sentence = (
+        message = (
             f"{name} stays held until {node} confirms, which requires raftd and {service_for(name)}"
             f" to be running there. If {node} has failed, power it off first, and then run"
             f" `raftctl units resume --force {name}`"
         )
-        raise Failure(sentence, ExitCode.OUTCOME_UNKNOWN)
-    _print(session, name, node, sentence, held=False)
+        raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
+    _print(session, name, node, message, held=False)
 
 
 def _holder(session: CommandSession, name: str) -> str:
@@ -147,8 +147,8 @@ def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -
     return found
 
 
-def _print(session: CommandSession, name: str, node: str, sentence: str, *, held: bool) -> None:
+def _print(session: CommandSession, name: str, node: str, message: str, *, held: bool) -> None:
     if session.json:
         session.printer.json({"unit": name, "node": node, "held": held})
     else:
-        session.printer.lines([text.clean(sentence)])
+        session.printer.lines([text.clean(message)])

@@ -91,14 +91,14 @@ def _check(session: CommandSession, found: Survey, name: str, nodes: tuple[str, 
     applies to its first start.
     """
     if name not in found.units and services.state(name, "LoadState") != "loaded":
-        sentence = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
+        raise Failure(message, ExitCode.NOT_FOUND)
     members = {each["name"] for each in fetch_status(session)["members"]}
     if strangers := [each for each in nodes if each not in members]:
-        sentence = (
+        message = (
             f'member "{strangers[0]}" does not exist: run `raftctl members` to list the members'
         )
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        raise Failure(message, ExitCode.NOT_FOUND)
 
 
 def suspend_return(session: CommandSession, name: str, preference: Preference) -> None:

@@ -38,8 +38,8 @@ def reset_failed(session: CommandSession, unit: str, member: str | None) -> None
     queue = survey.queue_of(name, survey.units(session))
     chosen = [each for each in queue if member in {None, each.node}]
     if not chosen:
-        sentence = f"{member} has no agent for {name}: `raftctl units show {name}` lists the hosts"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"{member} has no agent for {name}: `raftctl units show {name}` lists the hosts"
+        raise Failure(message, ExitCode.NOT_FOUND)
     failed = [each for each in chosen if each.status in {Status.BROKEN, Status.FAILED}]
     nodes = [each.node for each in failed if _reset(session, name, each)]
     if session.json:

@@ -94,7 +94,7 @@ def _of_units(session: CommandSession, found: records.Records) -> Iterator[_Line
 
 def _of_nodes(found: records.Records) -> Iterator[_Line]:
     for event in found:
-        if text := records.sentence(event):
+        if text := records.message(event):
             code = event.reason or None
             yield _Line(event.time_ms, event.kind, event.node, text, event.term, code)
     for change in leaders.changes(found):

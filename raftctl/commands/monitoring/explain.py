@@ -63,12 +63,12 @@ def _explain_term(session: CommandSession, term: int | None) -> dict[str, Any]:
     changes = leaders.changes(found)
     wanted = [each for each in changes if term in {None, each.term}]
     if not wanted:
-        sentence = "no reachable node has recorded a leader"
+        message = "no reachable node has recorded a leader"
         if changes:
-            sentence += f" of term {term}: `raftctl events` lists the terms that had one"
+            message += f" of term {term}: `raftctl events` lists the terms that had one"
         else:
-            sentence += ": see `raftctl status`"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+            message += ": see `raftctl status`"
+        raise Failure(message, ExitCode.NOT_FOUND)
     cause = wanted[-1].cause
     return wanted[-1]._asdict() | {
         "cause": cause.text,

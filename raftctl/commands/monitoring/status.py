@@ -78,13 +78,13 @@ def status(session: CommandSession, checks: bool) -> int:
 
 def _check(session: CommandSession, now_ms: int) -> int:
     try:
-        state, sentence = check.evaluate(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
+        state, message = check.evaluate(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
     except Failure as failure:
-        state, sentence = check.of_failure(failure)
+        state, message = check.of_failure(failure)
     except (LookupError, TypeError):
-        state, sentence = check.State.UNKNOWN, "the daemon sent an invalid response"
+        state, message = check.State.UNKNOWN, "the daemon sent an invalid response"
     if session.json:
-        session.printer.json({"state": state.name.lower(), "reason": sentence})
+        session.printer.json({"state": state.name.lower(), "reason": message})
     else:
-        session.printer.lines([clean(f"RAFTD {state.name}: {sentence}")])
+        session.printer.lines([clean(f"RAFTD {state.name}: {message}")])
     return state

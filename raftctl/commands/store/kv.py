@@ -157,8 +157,8 @@ def _write(
     txn = {"compare": [{"key": name, "held": token}], "then": [is_new, put]}
     answer = session.call(f"{KV}.Txn", txn | timeout, changes=True)
     if not answer["succeeded"]:
-        sentence = f'nothing was changed: the lock "{lock}" is no longer held with token {token}'
-        raise Failure(sentence, ExitCode.COMPARE_FAILED)
+        message = f'nothing was changed: the lock "{lock}" is no longer held with token {token}'
+        raise Failure(message, ExitCode.COMPARE_FAILED)
     existed = not answer["results"][0]["txn"]["succeeded"]
     return {"revision": answer["revision"], "existed": existed}
 

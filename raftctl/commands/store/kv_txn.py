@@ -101,8 +101,8 @@ def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any
         )
     if not answer["succeeded"]:
         false = [parameters["compare"][number] for number in answer["failed"]]
-        sentences = "; ".join(_in_words(each) for each in false)
-        raise Failure(f"compare failed: {sentences}", ExitCode.COMPARE_FAILED)
+        messages = "; ".join(_in_words(each) for each in false)
+        raise Failure(f"compare failed: {messages}", ExitCode.COMPARE_FAILED)
 
 
 def _from_options(given: dict[str, Any], *, base64: bool) -> dict[str, list[Any]]:

@@ -153,8 +153,8 @@ def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
 def _run(command: tuple[str, ...], change: Change, event: Event) -> None:
     key = _bytes(event)
     if b"\0" in key:
-        sentence = f'skipped "{readable(key)}" of revision {event.revision}'
-        click.echo(f"raftctl: {sentence}: RAFTD_KEY cannot hold a zero byte", err=True)
+        message = f'skipped "{readable(key)}" of revision {event.revision}'
+        click.echo(f"raftctl: {message}: RAFTD_KEY cannot hold a zero byte", err=True)
         return
     about = {
         "RAFTD_KEY": os.fsdecode(key),

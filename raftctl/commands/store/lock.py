@@ -93,16 +93,16 @@ def lock(
         fcntl.flock(files[0], fcntl.LOCK_EX)
         if not _acquire(held, name, wait):
             run(held.aclose())
-            sentence = f'the lock "{name}" is already held: run `raftctl locks` to see the holder'
-            raise Failure(sentence, ExitCode.LOCK_TAKEN)
+            message = f'the lock "{name}" is already held: run `raftctl locks` to see the holder'
+            raise Failure(message, ExitCode.LOCK_TAKEN)
     except LeaseLost as error:
-        sentence = f"lost its place in the queue: {error.reason}; {command[0]} was not started"
-        raise Failure(sentence, ExitCode.LOCK_LOST) from error
+        message = f"lost its place in the queue: {error.reason}; {command[0]} was not started"
+        raise Failure(message, ExitCode.LOCK_LOST) from error
     except OutcomeUnknown as error:  # if a lease was granted, it will expire
-        sentence = (
+        message = (
             "no quorum: the request timed out; run `raftctl status` to see which nodes are down"
         )
-        raise Failure(sentence, ExitCode.NO_QUORUM) from error
+        raise Failure(message, ExitCode.NO_QUORUM) from error
     except CallFailed as error:
         raise call_errors.of_call_failed(error) from error
     try:

@@ -63,9 +63,9 @@ def _wait_for_others(probe: int, command: str) -> None:
             fcntl.flock(probe, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return
         time.sleep(_PAUSE_S)
-    sentence = f"{command} has exited, but processes that it started still hold the lock"
+    message = f"{command} has exited, but processes that it started still hold the lock"
     with suppress(OSError):
-        print(f"raftctl: {sentence}", file=sys.stderr)
+        print(f"raftctl: {message}", file=sys.stderr)
     fcntl.flock(probe, fcntl.LOCK_EX)
 
 

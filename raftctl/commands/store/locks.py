@@ -81,8 +81,8 @@ def check(session: CommandSession, name: str, token: int) -> None:
     holder = next((each for each in holders if each["token"] == token), holders[0])
     who = formats.who(holder["uid"], holder["node"], holder.get("client"))
     if holder["token"] != token:
-        sentence = f'{who} holds the lock "{name}" with token {holder["token"]}'
-        raise Failure(sentence, ExitCode.COMPARE_FAILED)
+        message = f'{who} holds the lock "{name}" with token {holder["token"]}'
+        raise Failure(message, ExitCode.COMPARE_FAILED)
     if session.json:
         session.printer.json(_as_json(holder))
     else:
@@ -111,8 +111,8 @@ def break_(session: CommandSession, name: str, reason: str, token: int | None) -
     """
     holders = [each for each in _holders(session, name) if token in {None, each["token"]}]
     if not holders:
-        sentence = f'the lock "{name}" is not held with token {token}'
-        raise Failure(sentence, ExitCode.COMPARE_FAILED)
+        message = f'the lock "{name}" is not held with token {token}'
+        raise Failure(message, ExitCode.COMPARE_FAILED)
     for holder in holders:
         parameters = {"lease": holder["lease"], "reason": reason, "timeout_ms": session.timeout_ms}
         session.call(f"{LEASES}.Close", parameters, changes=True)
@@ -133,8 +133,8 @@ def _holders(session: CommandSession, name: str) -> list[Claim]:
     """Return the claims that hold the lock. Raises Failure if it is not held."""
     claims = _claims(session, lock=encoding.wire(arguments.argument(name, "NAME", base64=False)))
     if not claims:
-        sentence = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
+        raise Failure(message, ExitCode.NOT_FOUND)
     return [each for each in claims if not each["before"]]
 
 

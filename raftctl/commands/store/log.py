@@ -216,8 +216,8 @@ def _held(session: CommandSession) -> LogInfo:
 def _demand_held(info: LogInfo, index: int, last: int | None) -> None:
     """Raises Failure if the log no longer has the entry `index`, or if it is after `last`."""
     if index < info["first_index"] or (last is not None and index > last):
-        sentence = f"no entry {index}: this node's log {log_view.held(info)}"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"no entry {index}: this node's log {log_view.held(info)}"
+        raise Failure(message, ExitCode.NOT_FOUND)
 
 
 def _pages(

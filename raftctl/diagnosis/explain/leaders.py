@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftctl.diagnosis.explain.causes import Cause, cause_of
-from raftctl.diagnosis.explain.records import MemberEvent, Records, sentence
+from raftctl.diagnosis.explain.records import MemberEvent, Records, message
 from raftd.ha.base.formats import duration, moment
 
 
@@ -91,7 +91,7 @@ def _evidence(records: Records, term: int) -> Iterator[str]:
         if end is None:
             continue
         long = duration(end.duration_ms)
-        if text := sentence(end):
+        if text := message(end):
             yield f"{moment(end.time_ms)} {text}"
         elif end.reason.startswith("disk"):
             yield f"{node} stepped down; its own clients had to wait for its disk"

@@ -90,7 +90,7 @@ def fetch(session: Session) -> Records:
     return Records(session.call(f"{NODE}.GetEvents", {"timeout_ms": timeout_ms})["records"])
 
 
-def sentence(event: MemberEvent) -> str | None:
+def message(event: MemberEvent) -> str | None:
     """Describe an event that concerns the node itself. Return None for the steps of an election."""
     node, long = event.node, duration(event.duration_ms)
     trouble = _DISKS.get(event.reason, "rejects writes")

@@ -26,8 +26,8 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     known, found = moves.moves(session, unit), records.fetch(session)
     hosts = survey.units(session, stale=True).get(unit, [])
     if not known and not hosts:
-        sentence = f"no records for {unit}: run `raftctl units` to list the elected units"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"no records for {unit}: run `raftctl units` to list the elected units"
+        raise Failure(message, ExitCode.NOT_FOUND)
     move = known[-1] if known else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
     failed = moves.failures(session, unit, move.since if move else 0)
@@ -83,7 +83,7 @@ def _of_node(found: records.Records, node: str, first_ms: int, last_ms: int) -> 
     """Yield what happened to the node in this time range. These events need not be the cause."""
     if node in found.missing:
         yield f"{node} {found.missing[node]}"
-    lines = [(each.time_ms, records.sentence(each)) for each in found.events.get(node, ())]
+    lines = [(each.time_ms, records.message(each)) for each in found.events.get(node, ())]
     lines += [(c.time_ms, c.cause.text) for c in leaders.changes(found) if node in c.cause.nodes]
     near = sorted((time, text) for time, text in lines if text and first_ms <= time <= last_ms)
     for time_ms, text in near[-_MAX_NEAR:]:

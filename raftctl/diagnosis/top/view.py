@@ -166,5 +166,5 @@ def _findings(status: Status) -> list[Row]:
     rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
     for each in findings.of(status):
         style = _BAD if each["severity"] == findings.CRITICAL else _WARNING
-        rows.append((style, [f"{each['code']}  {findings.sentence(each)}"]))
+        rows.append((style, [f"{each['code']}  {findings.message(each)}"]))
     return rows if rows[1:] else [(_GOOD, ["No findings."])]

@@ -8,6 +8,6 @@ from raftd.ha.base.exit_codes import ExitCode
 class AddressError(Exception):
     """The address cannot be assigned. The program logs the message and exits with `code`."""
 
-    def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, code: ExitCode = ExitCode.REFUSED) -> None:
+        super().__init__(message)
         self.code = code

@@ -61,5 +61,5 @@ def _unit(name: str) -> str:
     return f"raftd-address@{name}"
 
 
-def _wrong(sentence: str) -> AddressError:
-    return AddressError(sentence, ExitCode.USAGE)
+def _wrong(message: str) -> AddressError:
+    return AddressError(message, ExitCode.USAGE)

@@ -260,8 +260,8 @@ class HolderStates:
         if (lost := self._agent.tenure.renew()) is not None:
             # With a reason on record, this host no longer comes first as the last holder.
             reason = "its lock was broken" if lost.was_broken else ""
-            sentence = f"stopping {self._name}: lost the lock: {lost.reason}"
-            raise Interrupt(Event.LOST, sentence, reason)
+            message = f"stopping {self._name}: lost the lock: {lost.reason}"
+            raise Interrupt(Event.LOST, message, reason)
 
     def _poll(self) -> None:
         """Publish this host's status, and follow reloads, holds, moves and drains.
@@ -335,8 +335,8 @@ class HolderStates:
                 return
             if not agent.tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:
                 agent.tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
-            sentence = f"releasing the lock: this host leaves {self._name} to {better[0]}"
-            raise Interrupt(Event.YIELDED, sentence, better[1])
+            message = f"releasing the lock: this host leaves {self._name} to {better[0]}"
+            raise Interrupt(Event.YIELDED, message, better[1])
         if move_request is not None:  # the request is fulfilled, or cannot be fulfilled
             self._heeds_rank = False
             agent.eligibility.is_offered = True

@@ -142,11 +142,11 @@ URGENT = {Event.HUNG, Event.DISPLACED}
 class Interrupt(Exception):
     """Ends the current state with an event.
 
-    `sentence` is written to the journal. `reason` is stored in the record of the move, and after a
+    `message` is written to the journal. `reason` is stored in the record of the move, and after a
     failure also in the host's status."""
 
-    def __init__(self, event: Event, sentence: str = "", reason: str = "") -> None:
-        super().__init__(sentence)
+    def __init__(self, event: Event, message: str = "", reason: str = "") -> None:
+        super().__init__(message)
         self.event = event
         self.reason = reason
 

@@ -10,8 +10,8 @@ from raftd.ha.base.exit_codes import ExitCode
 class Failure(Exception):
     """An error that raftctl prints to standard error before it exits with `code`."""
 
-    def __init__(self, sentence: str, code: ExitCode = ExitCode.FAILED) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, code: ExitCode = ExitCode.FAILED) -> None:
+        super().__init__(message)
         self.code = code
 
 
@@ -19,5 +19,5 @@ class ReaderGone(Exception):
     """The reader of standard output has closed it."""
 
 
-def refuse(sentence: str) -> NoReturn:
-    raise Failure(sentence, ExitCode.REFUSED)
+def refuse(message: str) -> NoReturn:
+    raise Failure(message, ExitCode.REFUSED)

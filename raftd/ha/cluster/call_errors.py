@@ -20,7 +20,7 @@ def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:
     """Return the Failure for a call that got no valid response.
 
     If the call `changes` state and was already sent, its outcome is unknown."""
-    sentence, code = str(error), ExitCode.FAILED
+    message, code = str(error), ExitCode.FAILED
     match error:
         case errors.NotAdmitted():
             code = ExitCode.NOT_PERMITTED
@@ -29,10 +29,10 @@ def of_no_answer(error: errors.NoAnswer, *, changes: bool) -> Failure:
         case errors.NoDaemon():
             code = ExitCode.NO_DAEMON
         case _:
-            sentence = f"invalid response from the daemon: {error}"
+            message = f"invalid response from the daemon: {error}"
     if changes and error.sent:
-        return Failure(f"{sentence}; {_LOOK}", ExitCode.OUTCOME_UNKNOWN)
-    return Failure(sentence, code)
+        return Failure(f"{message}; {_LOOK}", ExitCode.OUTCOME_UNKNOWN)
+    return Failure(message, code)
 
 
 def of_call_failed(error: CallFailed) -> Failure:
@@ -57,9 +57,9 @@ def of_call_error(error: errors.CallError, method: str, *, changes: bool) -> Fai
 
     If the call `changes` nothing, an unknown outcome is reported as a missing quorum."""
     name = error.name if changes else error.name.replace(".OutcomeUnknown", ".NoQuorum")
-    sentence, code = _SENTENCES.get(name, (_unexpected, ExitCode.FAILED))
+    message, code = _MESSAGES.get(name, (_unexpected, ExitCode.FAILED))
     hint = "; run `raftctl status` to check the members" if error.name.endswith(".NoQuorum") else ""
-    return Failure(f"{sentence(_Parameters(error, method))}{hint}", code)
+    return Failure(f"{message(_Parameters(error, method))}{hint}", code)
 
 
 class _Parameters:
@@ -135,7 +135,7 @@ _COMMON: dict[str, _Entry] = {
     "NotPermitted": (lambda p: f"not permitted: {p['reason']}", ExitCode.NOT_PERMITTED),
 }
 """Errors that several interfaces share."""
-_SENTENCES: dict[str, _Entry] = {
+_MESSAGES: dict[str, _Entry] = {
     **{f"{_KV}.{name}": entry for name, entry in _COMMON.items()},
     **{f"{_LEASES}.{name}": entry for name, entry in _COMMON.items()},
     f"{_LEASES}.Lost": (

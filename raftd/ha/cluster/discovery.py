@@ -30,8 +30,8 @@ def find(node: str | None, socket: str | None) -> str:
     except SeveralDaemons as error:
         raise Failure(_say_which(node, error), ExitCode.USAGE) from None
     except NotAdmitted as error:
-        sentence = f"not permitted: cannot access {error.path}; run raftctl as root"
-        raise Failure(sentence, ExitCode.NOT_PERMITTED) from None
+        message = f"not permitted: cannot access {error.path}; run raftctl as root"
+        raise Failure(message, ExitCode.NOT_PERMITTED) from None
     except NoDaemon:
         raise _nothing_runs(node) from None
 
@@ -53,14 +53,14 @@ def is_fresh() -> bool:
 
 def _nothing_runs(node: str | None) -> Failure:
     """Return the Failure for a missing node, with systemd's explanation or with setup advice."""
-    sentence = "No raftd node is running on this host"
+    message = "No raftd node is running on this host"
     if node is not None:
-        sentence = f"{node} is not running on this host"
+        message = f"{node} is not running on this host"
     found = services.finding(node)
     if found is None:
         here = ", ".join(discovery.nodes())
         return Failure(
-            f"{sentence}; {f'running here: {here}' if here else _ELSEWHERE}", ExitCode.NO_DAEMON
+            f"{message}; {f'running here: {here}' if here else _ELSEWHERE}", ExitCode.NO_DAEMON
         )
     what, log_line = found
     if is_fresh():
@@ -68,7 +68,7 @@ def _nothing_runs(node: str | None) -> Failure:
             f"raftd is not set up: {SET_UP}. To try a single node, run"
             " `systemctl start raftd@node1`"
         )
-    failure = Failure(f"{sentence}: {what}", ExitCode.NO_DAEMON)
+    failure = Failure(f"{message}: {what}", ExitCode.NO_DAEMON)
     if log_line:
         failure.add_note(f"Last log line: {log_line}")
     return failure

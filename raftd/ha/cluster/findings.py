@@ -52,6 +52,6 @@ def is_about_writing(finding: Finding) -> bool:
     return finding["code"] in {"no-quorum", "no-leader", "no-progress", "not-a-member"}
 
 
-def sentence(finding: Finding) -> str:
+def message(finding: Finding) -> str:
     cause = finding["cause"]
     return cause if is_about_writing(finding) else f"{finding['subject']}: {cause}"

@@ -86,8 +86,8 @@ def leases(session: Session) -> dict[int, dict[str, Any]]:
 def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:
     """Return the unit's candidates from a result of `units`. Raises Failure if it has none."""
     if name not in found:
-        sentence = f"no host runs {name} or is a standby for it: run `raftctl units` to list units"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"no host runs {name} or is a standby for it: run `raftctl units` to list units"
+        raise Failure(message, ExitCode.NOT_FOUND)
     return found[name]
 
 
@@ -107,13 +107,13 @@ def unit_named(session: Session, word: str) -> str:
         if ip in map(ip_of, agents.decode(value).units):
             found.add(key.rpartition("/")[0])
     if len(found) > 1:
-        sentence = f"{' and '.join(sorted(found))} contain {ip}: specify one of these units"
-        raise Failure(sentence, ExitCode.USAGE)
+        message = f"{' and '.join(sorted(found))} contain {ip}: specify one of these units"
+        raise Failure(message, ExitCode.USAGE)
     if not found and f"{word}.service" in recorded:
         return elected_name(word)  # a service that is named after an address
     if not found:
-        sentence = f"no elected unit has the address {ip}: run `raftctl units` to list units"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"no elected unit has the address {ip}: run `raftctl units` to list units"
+        raise Failure(message, ExitCode.NOT_FOUND)
     return found.pop()
 
 
@@ -172,6 +172,6 @@ def _check_node(session: Session, node: str, unit: str) -> None:
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
     for member in status["members"]:
         if member["name"] == node and member["reachable"] and member.get("problem"):
-            sentence = f"{unit} cannot move off {node} until that node has recovered"
+            message = f"{unit} cannot move off {node} until that node has recovered"
             remedy = "run `raftctl doctor` for advice"
-            raise Failure(f"{sentence}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)
+            raise Failure(f"{message}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)

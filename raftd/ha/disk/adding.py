@@ -104,8 +104,8 @@ def _with_request(old: Record, request: Request, node: str, members: Mapping[str
     if peer == node:
         raise Failure("specify the member for the other copy with --peer", ExitCode.USAGE)
     if peer not in {*members, *old.hosts}:
-        sentence = f'there is no member "{peer}": `raftctl members` lists them'
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f'there is no member "{peer}": `raftctl members` lists them'
+        raise Failure(message, ExitCode.NOT_FOUND)
     known = dict(zip(old.hosts, old.addresses, strict=True))
     ips = {
         host: _resolve(given or known.get(host) or urlsplit(members.get(host, "")).hostname, host)

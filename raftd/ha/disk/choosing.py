@@ -150,8 +150,8 @@ def remove(store: Store, confirm: Confirm) -> str:
         record = None  # This copy has been replaced.
     others = [each for each in disk.record.copies if each != node and each in members]
     if copy is None and (record is None or (others and node not in record.copies)):
-        sentence = f"this host has no copy of the disk {name}: `raftctl disks` lists the copies"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"this host has no copy of the disk {name}: `raftctl disks` lists the copies"
+        raise Failure(message, ExitCode.NOT_FOUND)
     current = list(filter(disk.is_current, others))
     listing = disk.listing(node)
     may_be_newest = listing.me or not listing.exists

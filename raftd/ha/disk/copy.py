@@ -126,8 +126,8 @@ def locked(name: str, clock: Clock, wait_s: float = 30.0) -> Iterator[int]:
                 break
             except BlockingIOError:
                 if clock.now() >= end:
-                    sentence = f"another command is changing {name}: try again when it has finished"
-                    raise Failure(sentence, ExitCode.REFUSED) from None
+                    message = f"another command is changing {name}: try again when it has finished"
+                    raise Failure(message, ExitCode.REFUSED) from None
                 clock.sleep(0.1)
         yield file.fileno()
 

@@ -77,8 +77,8 @@ class Store:
             change = {"put": self._key, "value": wire(disks.encode(record).encode())}
         compare = [{"key": self._key, **self._unchanged}]
         if not self.call(f"{KV}.Txn", changes=True, compare=compare, then=[change])["succeeded"]:
-            sentence = f"the state of the disk {self.name} has just changed: try again"
-            raise Failure(sentence, ExitCode.COMPARE_FAILED)
+            message = f"the state of the disk {self.name} has just changed: try again"
+            raise Failure(message, ExitCode.COMPARE_FAILED)
 
     def write_current(self, record: Record, *hosts: str) -> Record:
         """Write the record with `hosts` as its list of current copies, and return it."""

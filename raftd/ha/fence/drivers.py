@@ -21,8 +21,8 @@ _CLASS = "/sys/class/watchdog"
 class UnusableWatchdog(Exception):
     """The device cannot be used. The program exits with `code`, and is not restarted."""
 
-    def __init__(self, sentence: str, code: ExitCode = ExitCode.REFUSED) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, code: ExitCode = ExitCode.REFUSED) -> None:
+        super().__init__(message)
         self.code = code
 
 

@@ -207,8 +207,8 @@ def _run(name: str, event: Event) -> Run | None:
             encoding.from_wire(value), event["node"], event["time_ms"], event["revision"]
         )
     except (LookupError, ValueError):
-        sentence = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
-        raise NotAJob(sentence) from None
+        message = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
+        raise NotAJob(message) from None
 
 
 def _key(name: str) -> str:

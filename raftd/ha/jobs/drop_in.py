@@ -34,8 +34,8 @@ def install(unit: str, words: Sequence[str]) -> Path:
     """Write the drop-in and return its path. The command `words` decides whether the unit runs."""
     for word in words:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
-            sentence = f"cannot write {word!r} into a unit file: use a path without quotes,"
-            raise Failure(f"{sentence} backslashes and control characters", ExitCode.USAGE)
+            message = f"cannot write {word!r} into a unit file: use a path without quotes,"
+            raise Failure(f"{message} backslashes and control characters", ExitCode.USAGE)
     check_loaded(unit, run("systemctl", "show", "-P", "LoadState", unit).strip())
     path = Path(_PATH.format(unit))
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")
@@ -55,8 +55,8 @@ def uninstall(unit: str) -> Path:
     try:
         path.unlink()
     except FileNotFoundError:
-        sentence = f"{path} does not exist: this host starts {unit} without consulting the cluster"
-        raise Failure(sentence, ExitCode.NOT_FOUND) from None
+        message = f"{path} does not exist: this host starts {unit} without consulting the cluster"
+        raise Failure(message, ExitCode.NOT_FOUND) from None
     except OSError as error:
         raise _cannot("remove", path, error) from None
     with suppress(OSError):  # the directory contains other files
@@ -66,7 +66,7 @@ def uninstall(unit: str) -> Path:
 
 
 def _cannot(do: str, path: Path, error: OSError) -> Failure:
-    sentence = f"cannot {do} {path}: {error.strerror}"
+    message = f"cannot {do} {path}: {error.strerror}"
     if isinstance(error, PermissionError):
-        return Failure(f"{sentence}; use sudo", ExitCode.NOT_PERMITTED)
-    return Failure(sentence)
+        return Failure(f"{message}; use sudo", ExitCode.NOT_PERMITTED)
+    return Failure(message)

@@ -69,8 +69,8 @@ def unsaved_sets(graph: Graph, files: Files) -> Sets:
 
 def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
     """Discover and validate the set of the unit `name`. `others` are this host's other sets."""
-    if (sentence := _not_electable(graph, name)) is not None:
-        return Verdict([], _refused(sentence))
+    if (message := _not_electable(graph, name)) is not None:
+        return Verdict([], _refused(message))
     taken = {each.name for members in others.values() for each in members}
     members = discover(graph, name, taken, fences=fences)
     owners = {
@@ -94,16 +94,16 @@ def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False)
         check_loaded(name, graph[name].load)
     except Failure as failure:
         return Verdict(members, failure, can_continue=True)
-    if (sentence := _left_behind(graph, [each.name for each in members])) is not None:
-        return Verdict(members, _refused(sentence))
+    if (message := _left_behind(graph, [each.name for each in members])) is not None:
+        return Verdict(members, _refused(message))
     if (enabled := _enabled(graph, members)) is not None:
-        warning, sentence = enabled
-        return Verdict(members, _refused(sentence), can_continue=True, at_boot=warning)
+        warning, message = enabled
+        return Verdict(members, _refused(message), can_continue=True, at_boot=warning)
     return Verdict(members)
 
 
-def _refused(sentence: str) -> Failure:
-    return Failure(sentence, ExitCode.REFUSED)
+def _refused(message: str) -> Failure:
+    return Failure(message, ExitCode.REFUSED)
 
 
 def _then(name: str) -> str:
@@ -216,13 +216,13 @@ def _wrapped(name: str, wrapper: str) -> tuple[str, str]:
     Debian's generators enable such instances, and `systemctl disable` does not undo that."""
     if wrapper == "postgresql.service" and name.startswith("postgresql@"):
         cluster = name.removeprefix("postgresql@").removesuffix(".service").replace("-", "/", 1)
-        sentence = (
+        message = (
             f"{wrapper} starts {name} on each host:"
             f" `echo manual >/etc/postgresql/{cluster}/start.conf`, `systemctl daemon-reload`"
         )
-        return sentence, f"{sentence}, {_then(name)}"
-    sentence = (
+        return message, f"{message}, {_then(name)}"
+    message = (
         f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
         f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"
     )
-    return sentence, sentence
+    return message, message

@@ -107,8 +107,8 @@ def load(name: str) -> Settings:
         from raftd import toml_file  # noqa: PLC0415 - most units have no file
 
         if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
-            sentence = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
-            raise Failure(sentence, ExitCode.USAGE)
+            message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
+            raise Failure(message, ExitCode.USAGE)
         return _settings(toml_file.decode(toml_file.read(path)))
     except FileNotFoundError:
         return Settings()

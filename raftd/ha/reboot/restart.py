@@ -84,8 +84,8 @@ def _check_services(session: Session) -> None:
             continue
         is_short = saved_lease.margins.ttl_s - saved_lease.margins.term_s < ABSENCE_S
         if is_short and not leases(session).get(saved_lease.lease, {}).get("direct"):
-            sentence = f"refused: {name} runs on this host, and its ttl is too short for a restart"
-            raise Failure(f"{sentence} of the node: run `raftctl drain` first", ExitCode.REFUSED)
+            message = f"refused: {name} runs on this host, and its ttl is too short for a restart"
+            raise Failure(f"{message} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 
 
 def _wait_for_recovery(session: Session, host: RebootHost, unit: str) -> None:

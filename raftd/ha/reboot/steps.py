@@ -57,8 +57,8 @@ class Steps:
             raise Postponed("this host is already rebooting")
         theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
         if theirs is not None and is_overdue(theirs, self._now_ms(status)):
-            sentence = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
-            raise Failure(sentence, ExitCode.REFUSED)
+            message = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
+            raise Failure(message, ExitCode.REFUSED)
         if (reason := why_not()) is not None:
             if ours is not None:  # the step that took it was interrupted
                 self._release(ours)
@@ -79,8 +79,8 @@ class Steps:
         The node has already caught up, because it was able to read the turn."""
         wait_until_none(self._session, self._host, problem)
         if (failure := self._host.failing_check()) is not None:
-            sentence = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
-            raise Failure(sentence, ExitCode.FAILED)
+            message = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
+            raise Failure(message, ExitCode.FAILED)
         self._release(turn)
         self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
 
@@ -134,7 +134,7 @@ class Steps:
             return why_needed(self._session, name)
         for each in status["findings"]:
             if each["blocks_reboot"]:
-                return f"{findings.sentence(each)}; run `raftctl doctor` for a suggested fix"
+                return f"{findings.message(each)}; run `raftctl doctor` for a suggested fix"
         return None
 
     def _release(self, turn: Turn) -> None:

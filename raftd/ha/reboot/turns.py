@@ -33,8 +33,8 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
     try:
         return reboots.read(encoding.from_wire(value), events[0]["time_ms"], events[0]["revision"])
     except ValueError:
-        sentence = f"the key {REBOOT} does not contain a valid reboot turn; {FREE_IT}"
-        raise Failure(sentence, ExitCode.REFUSED) from None
+        message = f"the key {REBOOT} does not contain a valid reboot turn; {FREE_IT}"
+        raise Failure(message, ExitCode.REFUSED) from None
 
 
 def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> bool:

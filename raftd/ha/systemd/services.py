@@ -46,10 +46,10 @@ def finding(node: str | None) -> tuple[str, str] | None:
         if node is None or unit == f"raftd@{node}":
             is_failing = found.get("SubState", "").startswith("auto-restart")
             units.setdefault("failed" if is_failing else found.get("ActiveState", ""), unit)
-    for state, sentence in _FINDINGS.items():
+    for state, message in _FINDINGS.items():
         if state in units:
             unit = units[state]
-            return sentence.format(unit=unit), last_line(unit) if state == "failed" else ""
+            return message.format(unit=unit), last_line(unit) if state == "failed" else ""
     return None
 
 

@@ -93,22 +93,22 @@ def full_name(name: str) -> str:
     """Return a service's name with the suffix .service, which users may omit. Raises Failure."""
     bare = name.removesuffix(".service")
     if bare.endswith("@"):
-        sentence = f"{bare}.service is a template: specify an instance, such as {bare}NAME"
-        raise Failure(sentence, ExitCode.USAGE)
+        message = f"{bare}.service is a template: specify an instance, such as {bare}NAME"
+        raise Failure(message, ExitCode.USAGE)
     if bare.endswith(".timer"):
-        sentence = f"{bare} is not a service: specify the service that the timer starts"
-        raise Failure(sentence, ExitCode.USAGE)
+        message = f"{bare} is not a service: specify the service that the timer starts"
+        raise Failure(message, ExitCode.USAGE)
     return f"{bare}.service"
 
 
 def check_loaded(name: str, load: str) -> None:
     """Raise Failure if systemd cannot start the service `name`. `load` is its LoadState."""
     if load == "not-found":
-        sentence = f"there is no {name} on this host: `systemctl list-unit-files` lists all units"
-        raise Failure(sentence, ExitCode.NOT_FOUND)
+        message = f"there is no {name} on this host: `systemctl list-unit-files` lists all units"
+        raise Failure(message, ExitCode.NOT_FOUND)
     if load != "loaded":
-        sentence = f"{name} cannot be started, because it is {load}: `systemctl status {name}`"
-        raise Failure(sentence, ExitCode.REFUSED)
+        message = f"{name} cannot be started, because it is {load}: `systemctl status {name}`"
+        raise Failure(message, ExitCode.REFUSED)
 
 
 service_for = agent_of
