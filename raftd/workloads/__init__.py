@@ -1,4 +1,4 @@
-"""The records under raftd/ in the store, and the rules that raftctl and the daemon apply to them.
+"""The records under raftd/ in the store, and the rules that raftd.ha and the node apply to them.
 
 This package does no IO, reads no clock, and needs only the standard library.
 
