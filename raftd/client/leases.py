@@ -31,7 +31,7 @@ SESSION_TTL_S = 15.0
 MIN_TTL_S, MAX_TTL_S = 1.0, 60.0
 RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
-POLL_S = 1.0
+LOOK_S = 1.0
 """Seconds between clock checks while waiting, because the host may have been suspended."""
 _SESSION = calls.session(None)
 
@@ -148,7 +148,7 @@ class AsyncSession:
 
     @property
     def _look_s(self) -> float:
-        return POLL_S * tick(self.ttl)
+        return LOOK_S * tick(self.ttl)
 
     @property
     def until(self) -> float:

@@ -13,7 +13,7 @@ import time
 from typing import Self
 
 from raftd.client.calls import Wish, text
-from raftd.client.leases import POLL_S, AsyncSession
+from raftd.client.leases import LOOK_S, AsyncSession
 from raftd.client.pool import Pool
 from raftd.client.protocol import Reply
 from raftd.client.values import Text
@@ -78,10 +78,10 @@ class AsyncLock(AsyncSession):
             await self.check()
             waited = time.monotonic() - began
             enough = self._pool.timeout if self.waiting is None else 0.0
-            left = POLL_S if seconds is None else max(seconds, enough) - waited
+            left = LOOK_S if seconds is None else max(seconds, enough) - waited
             if left <= 0:
                 return False
-            await self._listen(min(left, POLL_S, max(0.0, self.remaining - self._reserve)))
+            await self._listen(min(left, LOOK_S, max(0.0, self.remaining - self._reserve)))
         await self.check()
         return True
 
