@@ -1,5 +1,5 @@
 # For `promtool test rules`. Each case lists all alerts that fire. Values are a minute apart.
-rule_files: [../../packaging/monitoring/prometheus-alerts.yml]
+rule_files: [../../../packaging/monitoring/prometheus-alerts.yml]
 tests:
   - name: an election and a reboot raise nothing
     interval: 1m
