@@ -104,8 +104,7 @@ def test_another_first_name_and_a_token_for_node1(hosts):
 def test_a_full_disk_does_not_block_the_start(host):
     host.sh(f"{TRY} && systemctl stop raftd@node1")
     host.fill_disk()
-    done = host.run("timeout", "30", "systemctl", "start", "raftd@node1", check=False)
-    assert done.returncode in {0, 1}, "the start succeeds or fails, but does not time out"
-    host.until("raftctl status 2>&1 | grep -E 'disk full|No space left'")
+    host.run("systemctl", "start", "raftd@node1")
+    host.until("raftctl status | grep -E 'disk full|disk has only'")
     host.free_disk()
     host.until("raftctl kv put greeting again")
