@@ -70,7 +70,6 @@ def test_the_pages_have_each_command_and_option(pages: Path, page: str, group: c
 _GLOBAL = {"node", "socket", "output", "timeout"}
 
 
-@pytest.mark.system
 def test_the_page_groups_the_commands_as_the_help_does(pages: Path) -> None:
     sections = dict(each.split("\n", 1) for each in text(pages, "raftctl.1").split("\n.SH "))
     for title, names in raftctl.sections.items():
@@ -78,6 +77,7 @@ def test_the_page_groups_the_commands_as_the_help_does(pages: Path) -> None:
         assert list(dict.fromkeys(listed)) == list(names)
 
 
+@pytest.mark.system
 def test_the_pages_have_each_setting(pages: Path) -> None:
     shown = text(pages, "raftd.toml.5")
     for key in (*SETTINGS, *(f"limits.{key}" for key in LIMITS)):
