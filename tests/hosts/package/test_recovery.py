@@ -46,7 +46,9 @@ def test_a_crash_loop_moves_the_service_and_one_command_resets_the_host(three_ho
     pids = [each.show(ELECT, "MainPID") for each in agents]
     for each in agents:
         each.run("systemctl", "reload", ELECT)
-        each.until(f"journalctl -u {ELECT} | grep -A1 reloading: | grep -E 'runs app|running here'")
+        each.until(
+            "journalctl -t raftd-elect | grep -A1 reloading: | grep -E 'runs app|running here'"
+        )
     assert [each.show(ELECT, "MainPID") for each in agents] == pids
     assert second.show("app", "InvocationID") == run
     assert "on node1 is broken" in third.out("raftctl", "units")
