@@ -9,12 +9,15 @@
  *
  * Every step can be delayed for any time or never happen. That covers lost and late messages,
  * paused processes and hanging disks. There are no terms: any node may collect answers, including
- * a deposed leader, and it may take any time to do so. Once it has enough answers, the expiry can
- * be committed at any later moment, so the holder must never rely on the lease again. Clocks do
- * not drift here; the simulation covers that.
+ * a deposed leader, and it may take any time to do so. Each answer says how long the voter would
+ * still wait. The longest of these waits is remembered, and runs down whatever happens to the voters
+ * afterwards. It does not matter which node remembers it, because passing it on only delays it.
+ * Once it is over, the expiry can be committed at any later moment, so the holder must never rely
+ * on the lease again. The close can be committed at any time, so safety does not depend on the
+ * leader's reasons for it. Clocks do not drift here; the simulation covers that.
  *
  * A violation needs one renewal, a minimal majority that accepts it (`renewers`), and a minimal
- * majority that reports "not renewed for a TTL" (`witnesses`). The search tries all such choices.
+ * majority that answers the second question (`witnesses`). The search tries all such choices.
  * These reductions keep it small, and remove only behaviour that could prevent a violation:
  *
  * - A node is forgotten as soon as it has nothing left to do as a renewer or witness.
@@ -56,6 +59,9 @@
 #define LEADER_RENEWS (omit == 21)      /* the leader answers a keep-alive for a direct lease itself */
 #define LEADER_EXPIRES (omit == 22)     /* the leader counts a direct lease like the other leases */
 #define NO_READ_BELOW_LEVEL (omit == 23) /* a voter whose state starts below level 4 skips the read */
+#define SHORTEST_REMEMBERED (omit == 26) /* the shortest wait of the majority is remembered */
+#define GRACE_NOT_REMEMBERED (omit == 27) /* the remembered wait is at most a TTL */
+#define OPEN_REMEMBERED (omit == 28)    /* answers to the first question are remembered, too */
 /* These are no faults. They assert that a step is impossible, to show that the search reaches it. */
 #define NEVER_EXPIRES (omit == 24)
 #define NEVER_RENEWED (omit == 25)
@@ -74,7 +80,7 @@ bool is_direct;         /* the lease was granted after that */
 
 /* Sets of nodes. */
 byte renewers, accepted;    /* the majority for the renewal, and who of it has accepted */
-byte witnesses, silent;     /* the majority for the expiry, and who of it has said "not renewed" */
+byte witnesses, silent;     /* the majority for the expiry, and who of it has answered */
 byte refusing;              /* have been asked after the close, or have read it after a restart */
 byte below_level;           /* have not applied feature level 4 */
 
@@ -83,6 +89,7 @@ byte asked, left;       /* the ticks that the renewal asks for, and how many of 
 byte wait[4];           /* the ticks until a witness reports "not renewed for a TTL" */
 byte leader_wait;       /* the same for the leader's own count, which serves the other leases */
 bool leader_expired;
+byte remembered;        /* the ticks until the waits that the witnesses have reported are over */
 
 #define MAX(a, b) ((a) > (b) -> (a) : (b))
 #define DOWN(x) x = (x > 0 -> x - 1 : 0)
@@ -110,7 +117,8 @@ bool leader_expired;
 #define REFUSES(n) (HAS(refusing, n) || (applied[n] > close_at && !CLOSE_IGNORED))
 #define VOTERS_RENEW (is_direct || (PATH_BY_LEVEL && has_level))
 #define HOLDER_RELIES (left > 0 && accepted == renewers)
-#define HAS_EXPIRED (leader_expired || (silent == witnesses && (IS_CLOSED || NO_CLOSE)))
+#define HAS_EXPIRED (leader_expired || \
+    (silent == witnesses && remembered == 0 && (IS_CLOSED || NO_CLOSE)))
 
 #define COUNTS_AT(n, index) ((HAS(renewers & ~accepted, n) && ALIKE(index, holder_view)) || \
     (COUNTS(n) && ALIKE(index, leader_view)))
@@ -163,6 +171,16 @@ inline restart(n) {
     fi
 }
 
+inline remember(n) {
+    if
+    :: SHORTEST_REMEMBERED && silent -> remembered = (wait[n] < remembered -> wait[n] : remembered)
+    :: GRACE_NOT_REMEMBERED && wait[n] > ttl -> remembered = ttl
+    :: else -> remembered = MAX(remembered, wait[n])
+    fi
+    wait[n] = 0
+    silent = silent | BIT(n)
+}
+
 inline grant() {
     grant_at = commit
     is_direct = has_level
@@ -187,10 +205,12 @@ inline grant() {
         EXTEND(n, asked); accepted = accepted | BIT(n); forget(n) } \
     /* It accepts a later renewal without the grace. */ \
     :: d_step { GRACE_REPLACED && ANSWERS(n, holder_view) && !REFUSES(n) -> WAIT(n, ttl) } \
-    /* It answers the leader's second question with "not renewed for a TTL". */ \
+    /* It answers the leader's first question. */ \
+    :: d_step { OPEN_REMEMBERED && COUNTS(n) && ANSWERS(n, leader_view) -> remember(n); forget(n) } \
+    /* It answers the leader's second question. */ \
     :: d_step { COUNTS(n) && is_direct && (IS_CLOSED || NO_CLOSE || CLOSE_UNCOMMITTED) && \
-            ANSWERS(n, leader_view) && wait[n] == 0 -> \
-        refusing = refusing | (!NO_REFUSAL << n); silent = silent | BIT(n); forget(n) }
+            ANSWERS(n, leader_view) -> \
+        refusing = refusing | (!NO_REFUSAL << n); remember(n); forget(n) }
 
 #define COMMIT(set) \
     :: d_step { commit < last && MINIMAL(set, commit + 1) -> \
@@ -247,6 +267,7 @@ active proctype cluster() provided (!(IS_LATE(0) || IS_LATE(1) || IS_LATE(2) || 
     /* A tick. The last tick of the renewal is left out, because nothing can go wrong after it. */
     :: d_step { left != 1 || (COUNT_FROM_ANSWER && accepted != renewers) ->
         DOWN(wait[0]); DOWN(wait[1]); DOWN(wait[2]); DOWN(wait[3]); DOWN(leader_wait)
+        DOWN(remembered)
         if
         :: COUNT_FROM_ANSWER && accepted != renewers
         :: else -> DOWN(left)
