@@ -39,6 +39,7 @@ from raftd.node.node import Node
 from raftd.node.start import open_data
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
+from raftd.scheduler.raw_clock import RawClock
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_trace.file import VARIABLE, TraceFile
@@ -74,7 +75,7 @@ def run(config: Config) -> int:
         try:
             with closing(store), recording() as record:
                 process.settle_memory()
-                trio.run(_run, config, disk, store, own, keys, record)
+                trio.run(_run, config, disk, store, own, keys, record, clock=RawClock())
             reserve.keep(config.data_dir)
             clean = True
         finally:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 import trio
 
+from raftd.scheduler.raw_clock import monotonic_time
 from raftd.workloads.clocks import Bounds
 
 TOLERANCE = 5.0
@@ -50,31 +51,31 @@ class Clock:
         own, offsets = self._own(), self._offsets
         if offsets is None:
             return own
-        monotonic = trio.current_time()
+        monotonic = monotonic_time()
         if offsets.earliest - TOLERANCE <= own - monotonic <= offsets.latest + TOLERANCE:
             return own
         return monotonic + offsets.nearest(own - monotonic)
 
     def reached(self) -> float | None:
         """Return the latest time that a majority's clocks have reached, or None if unknown."""
-        return None if self._offsets is None else trio.current_time() + self._offsets.earliest
+        return None if self._offsets is None else monotonic_time() + self._offsets.earliest
 
     def bounds(self) -> Bounds:
         """Return the earliest and the latest time that it can be now."""
         if self._offsets is None:
             return Bounds(own := self._own(), own)
-        monotonic = trio.current_time()
+        monotonic = monotonic_time()
         return Bounds(monotonic + self._offsets.earliest, monotonic + self._offsets.latest)
 
     @property
     def has_jumped(self) -> bool:
         """Whether this host's clock was set, or the host was suspended, since the comparison."""
-        return abs(self._own() - trio.current_time() - self._own_offset) > TOLERANCE
+        return abs(self._own() - monotonic_time() - self._own_offset) > TOLERANCE
 
     @property
     def is_current(self) -> bool:
         """Whether a majority has responded recently, and this host's clock has not jumped since."""
-        return trio.current_time() < self._current_until and not self.has_jumped
+        return monotonic_time() < self._current_until and not self.has_jumped
 
     def update(self, offsets: Bounds | None) -> None:
         """Record the result of a comparison. `offsets` is None if no majority has responded.
@@ -82,7 +83,7 @@ class Clock:
         If the voters that responded disagree, an earlier result can still show which of them is
         right. It is kept as far as it is consistent with the new one.
         """
-        self.compared_at = now = trio.current_time()
+        self.compared_at = now = monotonic_time()
         self._own_offset = self._own() - now
         self._current_until = -math.inf if offsets is None else now + INTERVAL
         if offsets is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from copy import copy
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -31,7 +32,7 @@ class Host:
         self.files.dice = self.random
         self.clock = Clock(self.random.uniform(0.0, 1000.0))
         self.boot_clock = self.clock
-        """Another one if the machine can sleep, because only this one goes on then."""
+        """Another one if the machine can sleep or slews its time, which affect the two unequally."""
         self.process: Process | None = None
         self.is_unwinding = False
         """The tasks of a dead process have not ended yet."""
@@ -66,6 +67,12 @@ class Host:
     def lease_clock(self) -> Clock:
         """The one by which raftd tells holders how long their leases last."""
         return self.boot_clock if leases.CLOCK == time.CLOCK_BOOTTIME else self.clock
+
+    def slew(self, now: float, rate: float) -> None:
+        """Change the speed of CLOCK_BOOTTIME. The node's raw clock is not affected."""
+        if self.boot_clock is self.clock:
+            self.boot_clock = copy(self.clock)
+        self.boot_clock.set_rate(now, rate)
 
     def disk_time(self) -> float:
         """How long the next call on the disk takes."""

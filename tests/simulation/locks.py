@@ -107,8 +107,12 @@ class Locks:
 
     def start(self, nursery: trio.Nursery) -> None:
         """The hosts' clocks differ, as much as the leader allows for."""
-        for host in self._world.nodes.values() if self.clients else ():
-            host.clock.set_rate(self._world.now, self._world.plan.clock_rate(host.name))
+        plan, now = self._world.plan, self._world.now
+        for number, host in enumerate(self._world.nodes.values() if self.clients else ()):
+            if plan.slewed:
+                host.slew(now, 1.1 if number % 2 else 0.9)
+            else:
+                host.clock.set_rate(now, plan.clock_rate(host.name))
         for client in self.clients:
             nursery.start_soon(client.run)
 

@@ -15,6 +15,7 @@ from raftd.api.leases.renewer import SessionRenewer
 from raftd.node.admin.members import Members
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
+from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes
 from raftd.node.requests.leases import Leases
 from raftd.node.sessions import expiry, renewals, voter
@@ -70,7 +71,7 @@ def _ask_again_immediately(patches, *, appends):
 
 @mutation("a voter's clock may not be faster than the holder's", story=stories.fast_voters)
 def voters_have_no_margin(patches):
-    patches.set(expiry, "CLOCK_ERROR", 0)
+    patches.set(expiry, "SLEWED_CLOCK_ERROR", 0)
 
 
 @mutation("the leader counts direct leases like others", story=stories.renewal_after_the_grace)
@@ -91,6 +92,29 @@ def founding_lease_without_grace(patches):
     patches.edit(LeaseTimes, "_end", "GRACE if", "0 if")
 
 
+# ---- slewed clocks
+
+
+@mutation("the voters allow for a clock error of only 1 %", "slewed")
+def slew_ignored_by_voters(patches):
+    patches.set(expiry, "SLEWED_CLOCK_ERROR", 0.01)
+
+
+@mutation("the grace period allows for a clock error of only 1 %", story=stories.slewed_holder)
+def slew_ignored_in_the_grace(patches):
+    patches.set(voter, "_GRACE", voter.GRACE * 1.01)
+
+
+@mutation("a lease that the leader renews is promised for a whole TTL", story=stories.slewed_holder)
+def slew_ignored_in_until(patches):
+    patches.set(lease_times, "MAX_SLEW", 0)
+
+
+@mutation("the founding lease allows for 1 %", story=stories.restore_after_the_longest_promise)
+def slew_ignored_after_a_restore(patches):
+    patches.set(lease_times, "SLEWED_CLOCK_ERROR", 0.01)
+
+
 # ---- a voter
 
 
@@ -104,7 +128,7 @@ def renewal_cancels_the_grace(patches):
     patches.edit(Voter, "_renew", "max(self._renewed.get(id_, time), time)", "time")
 
 
-@mutation("the grace period has no margin for a fast clock", story=stories.fast_voters)
+@mutation("the grace period has no margin for a fast clock", story=stories.slewed_holder)
 def grace_has_no_margin(patches):
     patches.set(voter, "_GRACE", voter.GRACE)
 

@@ -42,8 +42,8 @@ class Mutation(msgspec.Struct, frozen=True):
     text: str
     inject: Callable[[Patches], None]
     theme: str | None = None
-    """Of the seeds that are tried (see plan.py), or `membership`, `locks` or `watches`; `None`: of
-    any."""
+    """Of the seeds that are tried (see plan.py), or `membership`, `locks`, `slewed` or `watches`;
+    `None`: of any."""
     story: Story | None = None
 
     @property
@@ -54,6 +54,8 @@ class Mutation(msgspec.Struct, frozen=True):
         chosen = plan(seed)
         if self.theme == "locks":
             return chosen.lockers > 0
+        if self.theme == "slewed":
+            return chosen.slewed
         if self.theme == "watches":
             return chosen.watchers > 0
         return self.theme in {None, chosen.theme} or self.theme in chosen.rates

@@ -99,6 +99,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Clients that take turns with a lock."""
     lease_ms: int = 0
     long_leases: bool = False
+    slewed: bool = False
+    """Whether leases have the shipped constants, and their holders' clocks are slewed by 10 %."""
     grace: float = lease_times.GRACE
     """The grace period of direct leases. A shorter one lets them expire between the faults."""
     upgrade: float = 0.0
@@ -148,7 +150,7 @@ class Plan(msgspec.Struct, frozen=True):
             (reads, "SLICE_BYTES", self.batch_bytes),
             (upkeep, "LOOK_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
-            *(self._of_leases if self.lockers else ()),
+            *(self._of_leases if self.lockers and not self.slewed else ()),
             *(self._of_grace if self.grace != lease_times.GRACE else ()),
             *(self._of_watches if self.watchers else ()),
         ]
@@ -169,14 +171,15 @@ class Plan(msgspec.Struct, frozen=True):
             (lease_times, "STANDSTILL", 2 * LEASE_INTERVAL),
             (lease_times, "MARGIN", LEASE_MARGIN),
             (lease_times, "CLOCK_ERROR", self.clock_error),
-            (expiry, "CLOCK_ERROR", self.clock_error),
+            (expiry, "SLEWED_CLOCK_ERROR", self.clock_error),
+            (lease_times, "MAX_SLEW", 0.0),
             (lease_times, "LONG_TTL_MS", 0 if self.long_leases else 60_000),
             (lease_times, "AGE_INTERVAL", 5 * LEASE_INTERVAL),
         ]
 
     @property
     def _of_grace(self) -> list[tuple[ModuleType, str, float]]:
-        clock_error = self.clock_error if self.lockers else lease_times.CLOCK_ERROR
+        clock_error = self.clock_error if self.lockers else lease_times.SLEWED_CLOCK_ERROR
         return [
             *((module, "GRACE", self.grace) for module in (lease_times, renewer, api_leases)),
             (voter, "_GRACE", self.grace * (1 + clock_error)),
@@ -185,6 +188,8 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def clock_error(self) -> float:
         """By how much one node's clock may be faster than another's: see Nemesis."""
+        if self.slewed:
+            return 0.12
         if "clock rate" in self.rates:
             return 3.01
         return 1.01 if "old leader" in self.rates else 0.51
@@ -199,7 +204,8 @@ class Plan(msgspec.Struct, frozen=True):
     def longest_lease(self) -> float:
         """Seconds until a lease that nobody keeps alive has ended, if nothing is wrong."""
         promised = self.lease_ms / 1000 + self.grace
-        return promised * (1 + self.clock_error) + LEASE_MARGIN + 10 * LEASE_INTERVAL
+        late = 4.0 if self.slewed else LEASE_MARGIN + 10 * LEASE_INTERVAL
+        return promised * (1 + self.clock_error) + late
 
     @property
     def liveness(self) -> float:
@@ -236,7 +242,7 @@ class Plan(msgspec.Struct, frozen=True):
         """Virtual seconds within which a broken waiter loses its place: one TTL until its node
         stops renewing, and what the cluster makes of another, after an election or restart."""
         promised = self.least_ttl + self.grace
-        by_leader = promised * (1 + self.clock_error if self.lockers else 1.01) + 3.0
+        by_leader = promised * (1 + self.clock_error if self.lockers else 1.12) + 3.0
         return self.least_ttl + by_leader + self.serving
 
 
@@ -307,6 +313,8 @@ def plan(seed: int) -> Plan:
         chosen = _with_degraded_hosts(chosen)
     if seed % 16 == 14:
         return _with_keys(chosen)
+    if seed % 21 == 19:
+        return _with_slewed_clocks(_with_lock(chosen))
     if seed % 3 == 1:
         return _with_lock(chosen)
     if Random(f"watch {seed}").randrange(3) == 1:
@@ -371,6 +379,18 @@ def _with_lock(plan: Plan) -> Plan:
         long_leases=random.random() < 0.3,
         grace=random.choice((0.3, 1.0, 2.0)),
         upgrade=upgrade,
+    )
+
+
+def _with_slewed_clocks(plan: Plan) -> Plan:
+    """Every seventh seed with a lock has the shipped constants, and no clock faults but slewing."""
+    return msgspec.structs.replace(
+        plan,
+        slewed=True,
+        rates={kind: rate for kind, rate in plan.rates.items() if kind not in WRONG_CLOCKS},
+        lease_ms=15_000 if plan.upgrade else 2400,
+        long_leases=False,
+        grace=lease_times.GRACE,
     )
 
 

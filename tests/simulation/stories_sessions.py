@@ -151,6 +151,27 @@ async def fast_voters(stage):
     await stage.ended(*leases)
 
 
+@story(grace=GRACE)
+async def slewed_holder(stage):
+    """Its clock is slewed by -10 %, and the other hosts' oscillators are 0.5 % fast. It relies on
+    each kind of promise: a grant, a keep-alive, a resumption and the grace period."""
+    *others, holder = await nodes(stage)
+    holder.host.slew(stage.world.now, 0.9)
+    for process in others:
+        stage.world.nemesis.run_clock(process.host, 1.005)
+    leases = []
+    for ttl in (2.4, 15, 60):
+        direct = [await _lease(stage, holder, ttl) for _ in range(4)]
+        granted = [await stage.grant(holder, int(ttl) + 1) for _ in range(2)]
+        await trio.sleep(1)
+        await _renew(stage, holder, direct[0])
+        await _extend(stage, holder, direct[1])
+        for lease in (direct[2], granted[0]):
+            await stage.keep_alive(holder, lease)
+        leases += direct + granted
+    await stage.ended(*leases)
+
+
 @story
 async def explicit_keep_alive_of_a_session(stage):
     """It goes to the leader, which then transfers leadership and cannot be asked any more."""
@@ -336,6 +357,7 @@ async def restore_after_the_longest_promise(stage):
     grace period. The new cluster must grant no lease while the old holder relies on that."""
     world = stage.world
     _, _, holder = await nodes(stage)
+    holder.host.slew(world.now, 0.9)
     lease = await _lease(stage, holder, LONG_TTL_MS / 1000)
     await trio.sleep(0.3)
     await _extend(stage, holder, lease)

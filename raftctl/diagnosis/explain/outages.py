@@ -31,6 +31,8 @@ SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""
 _LATE_MS = 2000
 """A lease may expire this much later than its TTL."""
+_CLOCK_FACTOR = 1.12
+"""The voters multiply the TTL and the grace period by this factor, to allow for slewed clocks."""
 _GRACE_MS = 10_000
 """The start or stop of a node extends a direct lease by this time."""
 
@@ -160,20 +162,20 @@ def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
     The holder stopped at most one TTL and one grace period earlier. Only a leader can expire a
     lease, so any time without a leader is added. No set outlasts its lease without a majority."""
     start_ms, end_ms = outage.start_ms, outage.start_ms
-    earliest_ms = end_ms - ttl_ms - _LATE_MS
+    earliest_ms = end_ms - round(ttl_ms * _CLOCK_FACTOR) - _LATE_MS
     restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
 
     def grace_ms(from_ms: int) -> int:
         return _GRACE_MS * any(from_ms - _GRACE_MS <= each <= end_ms for each in restarts)
 
-    earliest_ms -= grace_ms(earliest_ms)
+    earliest_ms -= round(grace_ms(earliest_ms) * _CLOCK_FACTOR)
     for each in reversed(leaders.changes(records)):
         if each.leader and each.previous and earliest_ms <= each.time_ms <= end_ms:
             if each.no_writes_ms is None:
                 return outage._replace(start_ms=start_ms)
             lost_ms = each.time_ms - each.no_writes_ms
             lease_ms = ttl_ms + grace_ms(lost_ms - ttl_ms)
-            earliest_ms = min(earliest_ms, lost_ms - lease_ms - _LATE_MS)
+            earliest_ms = min(earliest_ms, lost_ms - round(lease_ms * _CLOCK_FACTOR) - _LATE_MS)
             if each.cause.code == "no-quorum" or outage.previous in each.cause.nodes:
                 start_ms = min(start_ms, lost_ms + lease_ms)
     return outage._replace(start_ms=start_ms, earliest_ms=earliest_ms)

@@ -7,9 +7,9 @@
 
 A holder must stop relying on its lease at `until_ms`, and nobody else gets what it holds before
 then. That time is on the host's CLOCK_BOOTTIME, which keeps running during a suspend. It is one TTL
-after the last acknowledged keep-alive was sent. The cluster expires the lease some time later: see
-raftd.node.sessions for the leases of sessions, and raftd.node.requests.leases for all others.
-renewer.py sends the keep-alives.
+after the last acknowledged keep-alive was sent, or 90 % of the TTL unless the lease is direct. The
+cluster expires the lease later, even if that clock is slewed: see raftd.node.sessions for direct
+leases, and raftd.node.requests.leases for all others. renewer.py sends the keep-alives.
 """
 
 from __future__ import annotations
@@ -181,7 +181,7 @@ class Leases:
 
         This includes half of the cluster's margin, so a quick renewal gives the full TTL."""
         ttl = held.ttl_ms / 1000
-        left = held.until_ms / 1000 - self._renewer.boot_clock()
+        left = (held.until_ms + held.allowance_ms) / 1000 - self._renewer.boot_clock()
         return math.floor(min(ttl, left + margin(held.ttl_ms, is_direct=held.is_direct) / 2))
 
     async def revoke(self, lease: int, *, caller: Caller, timeout: float) -> bool:

@@ -9,9 +9,10 @@ import msgspec
 import trio
 
 from raftd.errors import LeaseLost
+from raftd.node.requests.lease_times import slew_allowance_ms
 
 PART = 5
-"""A lease is renewed after 1/PART of its TTL."""
+"""A lease is renewed when its holder can rely on it for 1/PART less than its TTL."""
 SHORT_TTL_MS = 7000
 SHORT_PART = 7.5
 """The same for a direct lease below SHORT_TTL_MS: two ticks, so that it survives longer pauses."""
@@ -31,7 +32,13 @@ class LeaseValidity(msgspec.Struct, frozen=True):
         cls, sent: float, lease: int, ttl_ms: int, *, is_direct: bool = False
     ) -> LeaseValidity:
         """Return the lease as renewed by a keep-alive that was `sent` at this boot time."""
-        return cls(lease, ttl_ms, int(sent * 1000) + ttl_ms, is_direct)
+        valid_ms = ttl_ms - slew_allowance_ms(ttl_ms, is_direct=is_direct)
+        return cls(lease, ttl_ms, int(sent * 1000) + valid_ms, is_direct)
+
+    @property
+    def allowance_ms(self) -> int:
+        """The time from `until_ms` to the end of the TTL."""
+        return slew_allowance_ms(self.ttl_ms, is_direct=self.is_direct)
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -48,7 +55,7 @@ class Session:
 
     def __init__(self, held: LeaseValidity) -> None:
         self.held = held
-        self._sent_ms = held.until_ms - held.ttl_ms
+        self._sent_ms = held.until_ms + held.allowance_ms - held.ttl_ms
         """When the newest successful keep-alive was sent."""
         self.place: Place | None = None
         self.wants_lock = False
@@ -81,7 +88,7 @@ class Session:
         """When the next keep-alive is due, on CLOCK_BOOTTIME."""
         ttl_ms = self.held.ttl_ms
         is_short = self.is_direct and ttl_ms < SHORT_TTL_MS
-        return self._sent_ms + ttl_ms / (SHORT_PART if is_short else PART)
+        return self._sent_ms + ttl_ms / (SHORT_PART if is_short else PART) - self.held.allowance_ms
 
     def renew(self, sent: float, grace: float = 0.0) -> None:
         self._sent_ms = max(self._sent_ms, int(sent * 1000))

@@ -12,6 +12,7 @@ from raftd.node.clock import is_agreement
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.raft.state import LEADER, Role
+from raftd.scheduler.raw_clock import monotonic_time
 from raftd.workloads.clocks import Bounds, majority_bounds
 
 _LOOK_INTERVAL = 1.0
@@ -42,7 +43,7 @@ async def refresh(core: Core, peers: Peers, *, force: bool = False) -> None:
 
     Without `force`, the comparison is also skipped if `core.clock` is current.
     """
-    clock, called_at = core.clock, trio.current_time()
+    clock, called_at = core.clock, monotonic_time()
     if force or not clock.is_current:
         async with clock.comparing:
             if (force or not clock.is_current) and clock.compared_at <= called_at:
@@ -61,7 +62,7 @@ async def agreed_time_ms(core: Core, peers: Peers) -> int:
 async def _compare(core: Core, peers: Peers) -> None:
     """Ask the voters. Once a majority agrees, a slow or dead voter is not waited for."""
     name, voters = core.state.name, core.state.configuration.voters
-    asked = trio.current_time()
+    asked = monotonic_time()
     own = [core.wall_clock()] if name in voters else []
 
     def offsets(reports: Mapping[str, NodeReport]) -> Bounds | None:

@@ -1,6 +1,6 @@
 """`LeaseTimes`: the leader's record of when each lease was renewed, for one term.
 
-It starts empty, so every lease gets its full TTL again. Times are in monotonic seconds.
+It starts empty, so every lease gets its full TTL again. Times are on CLOCK_MONOTONIC_RAW.
 raftd.node.requests.leases uses it, and explains why a lease never expires too early.
 """
 
@@ -15,7 +15,11 @@ from raftd.state_machine.kv.queries import Lease, LeasesFound
 LONG_TTL_MS = 60_000
 """A lease with a longer TTL is a long lease. A change of leader does not restart its TTL."""
 CLOCK_ERROR = 0.01
-"""The fraction by which the leader's clock may run faster than the holder's."""
+"""The fraction by which the leader's clock may run faster than the holder's, without slewing."""
+MAX_SLEW = 0.1
+"""The fraction by which a time daemon can slow the holder's clock down: see adjtimex(2)."""
+SLEWED_CLOCK_ERROR = 0.12
+"""The fraction by which a voter's clock may run faster than the holder's slewed clock."""
 GRACE = 10.0
 """Seconds by which a direct lease is extended before a planned pause: see raftd.node.sessions."""
 TICK = 1.0
@@ -49,6 +53,12 @@ def tick(ttl_ms: float) -> float:
 def margin(ttl_ms: int, *, is_direct: bool = False) -> float:
     """Return the seconds that a lease lasts beyond its TTL and the clock error."""
     return tick(ttl_ms) / 2 if is_direct else min(MARGIN, ttl_ms / 1000 / MARGIN_PART)
+
+
+def slew_allowance_ms(ttl_ms: int, *, is_direct: bool) -> int:
+    """Return how long before the end of the TTL a holder must stop relying on its lease, because
+    its clock may be slewed. A direct lease expires later instead."""
+    return 0 if is_direct else math.ceil(ttl_ms * MAX_SLEW)
 
 
 class LeaseTimes:
@@ -140,9 +150,10 @@ class LeaseTimes:
 
     def _end(self, lease: Lease) -> float:
         """Return when the lease expires. The founding lease represents all lost leases, one of
-        which may have had the grace period, so it gets that period too."""
+        which may have been a direct lease with the grace period, so it lasts as long as that."""
         ttl = lease.ttl_ms / 1000 + (GRACE if lease.id == FOUNDING else 0)
-        return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + margin(lease.ttl_ms)
+        error = SLEWED_CLOCK_ERROR if lease.id == FOUNDING else CLOCK_ERROR
+        return self._renewed[lease.id] + ttl * (1 + error) + margin(lease.ttl_ms)
 
     def ending(self, leases: Iterable[Lease], index: int) -> None:
         """Record that the entry `index` expires these leases."""

@@ -6,7 +6,7 @@ later than promised, but never earlier:
 
 * A holder relies on its lease for one TTL after it *sent* the newest keep-alive that was answered.
   The leader counts from when it *received* that, and waits for 1 % and 1 s more. With a TTL under
-  7 s, that second shrinks in proportion.
+  7 s, that second shrinks in proportion. `until_ms` is 10 % earlier, to allow for slewed clocks.
 * The leader responds when a majority has confirmed, after the keep-alive was sent, that it is still
   the leader. Every later leader therefore starts counting after the keep-alive was sent.
 * The entry that expires a lease takes effect only in the term of the leader that proposed it.

@@ -14,7 +14,7 @@ import trio
 from raftd.errors import CallFailed
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
-from raftd.node.requests.lease_times import CLOCK_ERROR, margin, tick
+from raftd.node.requests.lease_times import SLEWED_CLOCK_ERROR, margin, tick
 from raftd.node.sessions.ballot import Ballot
 from raftd.node.sessions.renewals import Renewals
 from raftd.raft import raft as algorithm
@@ -31,7 +31,7 @@ MAX_ENDED = 1000
 
 def limit(lease: Lease) -> float:
     """Return the seconds without a renewal after which a voter reports the lease as overdue."""
-    return lease.ttl_ms / 1000 * (1 + CLOCK_ERROR) + margin(lease.ttl_ms, is_direct=True)
+    return lease.ttl_ms / 1000 * (1 + SLEWED_CLOCK_ERROR) + margin(lease.ttl_ms, is_direct=True)
 
 
 class Expiry:

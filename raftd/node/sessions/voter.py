@@ -21,7 +21,7 @@ import trio
 from raftd.errors import EXPIRED, CallFailed, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
-from raftd.node.requests.lease_times import CLOCK_ERROR, GRACE
+from raftd.node.requests.lease_times import GRACE, SLEWED_CLOCK_ERROR
 from raftd.node.requests.reads import Reads
 from raftd.raft.configuration import Configuration
 from raftd.scheduler.future import Future
@@ -36,7 +36,7 @@ REFRESH_INTERVALS = (0.05, 1.0)
 """The minimum and maximum seconds between two reads of the leases, while entries are applied."""
 READ_A_SECOND = 2000
 """How many leases are read in a second at most, within those intervals."""
-_GRACE = GRACE * (1 + CLOCK_ERROR)
+_GRACE = GRACE * (1 + SLEWED_CLOCK_ERROR)
 _QUERY = queries.encode(queries.DirectLeases())
 
 
