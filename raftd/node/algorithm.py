@@ -7,7 +7,8 @@ make the node incorrect, only mysteriously slow.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
 
 import trio
 
@@ -43,6 +44,8 @@ class Algorithm:
         """The last term whose leader is known to have started a leadership transfer."""
         self.transfer_reason = ""
         """The reason for this node's last leadership transfer, for raftd.node.events."""
+        self._voters_since: dict[int, int] = {}
+        """`snapshot_voters_since` for the index of the last snapshot that this node took."""
 
     def changed(self) -> None:
         """Make the loop act at the end of this turn."""
@@ -78,6 +81,10 @@ class Algorithm:
         appended = self._raft.change_membership(trio.current_time(), change)
         self.changed()
         return appended
+
+    def gate_voter_changes(self, may_proceed: Callable[[], bool]) -> None:
+        """Take the automatic steps of a change of voters only if `may_proceed()`."""
+        self._raft.may_change_voters = may_proceed
 
     def removed(self) -> None:
         self._raft.removed(trio.current_time())
@@ -140,8 +147,21 @@ class Algorithm:
         self._raft.abstain(trio.current_time() + seconds)
 
     def snapshot_taken(self, metadata: SnapshotMetadata, compact_index: int) -> None:
+        since, known = self.snapshot_voters_since, self.state.configurations
         self._raft.snapshot_taken(trio.current_time(), metadata, compact_index)
+        end = self.state.configurations[0][0]
+        for (_, old), (index, new) in pairwise(known):
+            if index <= end and (old.is_joint or new.is_joint):
+                since = index
+        self._voters_since = {end: since}
         self.changed()
+
+    @property
+    def snapshot_voters_since(self) -> int:
+        """The last index in the snapshot at which the voters may have changed. Unless this process
+        took the snapshot, that is the snapshot's last index."""
+        index = self.state.configurations[0][0]
+        return self._voters_since.get(index, index)
 
     def persisted(self, update: Update) -> None:
         self._raft.persisted(trio.current_time(), update)

@@ -10,6 +10,7 @@ If the members have their own keys, a promotion has two more rules: `needs_partn
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import reduce
 
 from raftd.raft import append_entries, changes
@@ -42,15 +43,18 @@ def begin(state: State, now: float, change: Change) -> int:
     return _adopt(state, now, changes.first_step(members, new))
 
 
-def advance_membership_change(state: State, now: float) -> None:
-    """Continue a change: leave the joint configuration, or promote a learner that has caught up."""
+def advance_membership_change(state: State, now: float, may_proceed: Callable[[], bool]) -> None:
+    """Continue a change: leave the joint configuration, or promote a learner that has caught up.
+
+    `may_proceed` is called only when such a step is due, and can postpone it."""
     index, members = state.configurations[-1]
     if not members.is_joint and not members.promotions:
         return
     if state.transfer is not None or state.commit_index < max(index, state.term_start_index):
         return
     if members.is_joint:
-        _adopt(state, now, changes.last_step(members))
+        if may_proceed():
+            _adopt(state, now, changes.last_step(members))
         return
     for name in sorted(members.promotions):
         if not _has_caught_up(state, now, state.progress.get(name)):
@@ -58,6 +62,10 @@ def advance_membership_change(state: State, now: float) -> None:
         names = _pair(state, name) if needs_partner(members, name) else [name]
         new = reduce(changes.promoted, names, members)
         if names and not unaware(state, new):
+            if not may_proceed():
+                # An empty round: the learner does not have to catch up again for the next call.
+                state.progress[name].round_end = state.progress[name].match_index
+                return
             for each in names:
                 state.note(f"is promoting {each}, which has caught up", "info")
             _adopt(state, now, changes.first_step(members, new))

@@ -8,7 +8,7 @@ one save and one AppendEntries for each follower (group commit).
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar, assert_never
 
 from raftd.raft import (
@@ -90,6 +90,8 @@ class Raft:
         self.state.reset_election_deadline(now)
         self._now = now
         self._next_ticket = 1
+        self.may_change_voters: Callable[[], bool] = lambda: True
+        """Lets the caller postpone a promotion, or the end of a joint configuration."""
 
     # ---- events and requests
 
@@ -358,7 +360,7 @@ class Raft:
         state, now = self.state, self._now
         if state.commit_index < state.log.last_index:
             append_entries.advance_commit_index(state)
-        membership.advance_membership_change(state, now)
+        membership.advance_membership_change(state, now, self.may_change_voters)
         if membership.must_step_down(state):
             self._resign(now)
         timeout_now.continue_transfer(state)

@@ -123,20 +123,20 @@ def change_before_the_no_op(patches: Patches) -> None:
 
 @mutation("the joint configuration is left before it is committed", "membership")
 def leaves_joint_too_early(patches: Patches) -> None:
-    def advance(state: State, now: float) -> None:
+    def advance(state: State, now: float, may_proceed) -> None:
         if state.configuration.is_joint and state.transfer is None:
             membership._adopt(state, now, changes.last_step(state.configuration))
-        original(state, now)
+        original(state, now, may_proceed)
 
     original = patches.set(membership, "advance_membership_change", advance)
 
 
 @mutation("a new leader forgets a joint configuration that it inherited (liveness)", "membership")
 def inherited_change_is_not_finished(patches: Patches) -> None:
-    def advance(state: State, now: float) -> None:
+    def advance(state: State, now: float, may_proceed) -> None:
         index, members = state.configurations[-1]
         if not (members.is_joint and state.log.term(index) != state.current_term):
-            original(state, now)
+            original(state, now, may_proceed)
 
     original = patches.set(membership, "advance_membership_change", advance)
 

@@ -215,7 +215,7 @@ def no_grace_for_unseen_leases(patches):
 
 @mutation("a snapshot with the same voters is no change", story=stories.snapshots_hide_a_change)
 def snapshot_is_no_change(patches):
-    patches.edit(Voter, "_learn", "known[0][0] > before or ", "")
+    patches.edit(Voter, "_learn", "may_hide_change or ", "")
 
 
 # ---- the holder's node
@@ -303,7 +303,7 @@ def stop_is_not_announced(patches):
 
 @mutation("a change of voters is not announced", story=holders.leader_dies_in_a_change_of_voters)
 def change_is_not_announced(patches):
-    patches.edit(Members, "_here", "await self._renewals.announce()", "pass")
+    patches.edit(Members, "_here", "await self._voter_changes.announce()", "pass")
 
 
 @mutation(

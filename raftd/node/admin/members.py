@@ -24,6 +24,7 @@ from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import at_leader, attempt
 from raftd.node.sessions.renewals import Renewals
+from raftd.node.sessions.voter_changes import VoterChanges
 from raftd.raft import changes, membership
 from raftd.raft import raft as algorithm
 from raftd.raft.changes import (
@@ -50,8 +51,6 @@ from raftd.wire.client_messages import MembersRequest, MembersResponse
 RETRY_INTERVAL = 0.1
 """Seconds until the next attempt, if there is no leader."""
 
-_AFFECT_VOTERS = AddMember | ReplaceMember | UseToken | PromoteMember | DemoteMember | RemoveMember
-"""Changes that alter the voters, immediately or as soon as a new member has caught up."""
 _decode_report = msgspec.msgpack.Decoder(ChangeReport).decode
 
 
@@ -60,7 +59,7 @@ class Members:
         self._core = core
         self._state = core.state
         self._peers = peers
-        self._renewals = renewals
+        self._voter_changes = VoterChanges(core, renewals)
 
     async def change(
         self, change: Change, *, dry_run: bool, force: bool, timeout: float
@@ -140,9 +139,9 @@ class Members:
     async def _here(self, request: MembersRequest) -> MembersResponse:
         deadline = trio.current_time() + request.timeout_ms / 1000
         change = checked(request.change)
-        if not request.dry_run and isinstance(change, _AFFECT_VOTERS):
+        if not request.dry_run and _removes_voter(change, self._state.configuration):
             with trio.move_on_after(request.timeout_ms / 2000):
-                await self._renewals.announce()
+                await self._voter_changes.announce()
         report = await self._assess_and_change(change, request.dry_run, request.force, deadline)
         return MembersResponse(msgspec.msgpack.encode(report))
 
@@ -234,6 +233,11 @@ class Members:
         return msgspec.structs.replace(
             report, refused=None, index=index, join=join, addresses=dict(members.addresses)
         )
+
+
+def _removes_voter(change: Change, members: Configuration) -> bool:
+    """Return whether the change alters the voters immediately. Promotions are announced later."""
+    return isinstance(change, DemoteMember | RemoveMember) and members.is_voter(change.name)
 
 
 def _is_refused(report: ChangeReport, force: bool) -> bool:

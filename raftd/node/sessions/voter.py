@@ -128,7 +128,7 @@ class Voter:
         hide a change of voters."""
         known = self._state.configurations
         later = (voters_of(members) for index, members in known if index > self._index)
-        is_recent = self._has_started and known[0][0] <= self._index
+        is_recent = self._has_started and self._core.raft.snapshot_voters_since <= self._index
         return is_recent and all(each == self._voters for each in later)
 
     # ---- the copy of the leases
@@ -176,6 +176,7 @@ class Voter:
         self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
         passed = [voters_of(members) for at, members in known if before < at <= index]
-        if known[0][0] > before or any(each != self._voters for each in passed):
+        may_hide_change = self._core.raft.snapshot_voters_since > before
+        if may_hide_change or any(each != self._voters for each in passed):
             self._voters = passed[-1]
             self._renew({*self.leases}, now + _GRACE)
