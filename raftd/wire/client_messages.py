@@ -109,6 +109,9 @@ class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sess
     """The sender's. It tells a node that cannot reach the leader that it lags."""
     ids: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_KEPT_ALIVE)] = ()
     grace: bool = False
+    silences_ms: tuple[tuple[Counter, Counter], ...] = ()
+    final_ages_ms: tuple[tuple[Counter, int], ...] = ()
+    """With "list": lease IDs with their raftd.node.sessions.evidence. raftd 0.4.0 ignores both."""
 
 
 class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions!"):
@@ -120,7 +123,15 @@ class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="ses
     lost: tuple[tuple[Counter, str], ...] = ()
     ages_ms: tuple[int, ...] = ()
     """For "ask" and "refuse": the time since the last renewal of each id. It is negative during a
-    grace period."""
+    grace period. raftd 0.4.0 neither sends nor reads the remaining fields."""
+    heard_ms: tuple[int | None, ...] = ()
+    """For "ask": the ages without the renewal that a voter assumes when it starts. None if there
+    has been no other renewal in its `uptime_ms`."""
+    uptime_ms: Counter = 0
+    silences_ms: tuple[Counter, ...] = ()
+    """For "ask": the silence that the voter remembers for each id."""
+    final_ages_ms: tuple[int | None, ...] = ()
+    """For "refuse": the final age that the voter remembers for each id."""
 
 
 class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):

@@ -32,7 +32,7 @@ class Host:
         self.files.dice = self.random
         self.clock = Clock(self.random.uniform(0.0, 1000.0))
         self.boot_clock = self.clock
-        """Another one if the machine can sleep or slews its time, which affect the two unequally."""
+        """CLOCK_BOOTTIME. It is another clock if the machine can sleep or slews its time."""
         self.process: Process | None = None
         self.is_unwinding = False
         """The tasks of a dead process have not ended yet."""
@@ -56,6 +56,8 @@ class Host:
         self.disk_latency = disk_latency
         self.slow_disk = 0.0
         """Seconds that each call on the disk may take on top."""
+        self.slow_saves = 0.0
+        """Seconds that each save of the log takes on top."""
         self.stalls: Callable[[Callable[..., object]], bool] | None = None
         """Says which calls on the disk do not end."""
         self.run_period = 0.0

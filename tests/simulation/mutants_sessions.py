@@ -4,7 +4,7 @@ tests/simulation/model/renewals.pml has three more omissions, which cause no vio
 the daemon has a second protection:
 
 * NAMES_ONLY: the members refuse all messages of a removed node, also if its name is reused.
-* SNAPSHOT_UNAPPLIED: a leader asks only when its own notes, which have the grace, are overdue.
+* SNAPSHOT_UNAPPLIED: a leader asks only when its own notes, which have the grace, are late.
 * NO_READ_BELOW_LEVEL: there is no separate code for it; see `voter-without-a-first-read`.
 """
 

@@ -181,7 +181,7 @@ class Plan(msgspec.Struct, frozen=True):
     def _of_grace(self) -> list[tuple[ModuleType, str, float]]:
         clock_error = self.clock_error if self.lockers else lease_times.SLEWED_CLOCK_ERROR
         return [
-            *((module, "GRACE", self.grace) for module in (lease_times, renewer, api_leases)),
+            *((each, "GRACE", self.grace) for each in (lease_times, renewer, api_leases, expiry)),
             (voter, "_GRACE", self.grace * (1 + clock_error)),
         ]
 

@@ -170,6 +170,7 @@ async def slow_answers(stage: Stage) -> None:
     _, holder, _ = await stage.nodes()
     lease = await stage.grant(holder)
     session = await stage.session(holder)
+    holder.host.slew(stage.world.now, 0.9)  # this uses up the allowance in `until_ms`
     stage.delay(KeepAliveResponse, 4.0)
     await stage.keep_alive(holder, lease)
     await trio.sleep(1)
@@ -195,6 +196,7 @@ async def fast_leader(stage: Stage) -> None:
     """Its clock is 1 % fast. One of the leases is kept alive just before it looks at them."""
     leader, holder, _ = await stage.nodes()
     stage.world.nemesis.run_clock(leader.host, 1.01)
+    holder.host.slew(stage.world.now, 0.9)  # this uses up the allowance in `until_ms`
     leases = [await stage.grant(holder, ttl=60) for _ in range(4)]
     await trio.sleep(2)
     for lease in leases:
@@ -287,6 +289,7 @@ async def short_leases_and_a_fast_leader(stage: Stage) -> None:
     """Its clock is 8 % fast, which the margin covers. It also stands still for a moment."""
     leader, holder, _ = await stage.nodes()
     stage.world.nemesis.run_clock(leader.host, 1.08)
+    holder.host.slew(stage.world.now, 0.9)  # this uses up the allowance in `until_ms`
     leases = [await stage.grant(holder, ttl=2) for _ in range(16)]
     await trio.sleep(0.5)
     for lease in leases:

@@ -14,7 +14,7 @@ ALL = {}
 story = partial(stories_sessions.story, into=ALL)
 
 
-async def _within(stage, seconds, condition, name, text):
+async def within(stage, seconds, condition, name, text):
     with trio.move_on_after(seconds):
         await stage.until(condition)
         return
@@ -142,7 +142,7 @@ async def short_direct_lock_of_a_dead_host(stage):
         _, waiter = await _queue(stage, processes[position], processes[2])
         stage.cut_off(processes[position])
         has_lock = partial(lambda session: not session.place.before, waiter)
-        await _within(stage, bound, has_lock, "dead leases end", "nobody has the lock")
+        await within(stage, bound, has_lock, "dead leases end", "nobody has the lock")
         stage.heal()
         stage.release_all()
         await trio.sleep(1)
@@ -155,7 +155,7 @@ async def deaf_holder(stage):
     _, waiter = await _queue(stage, deaf, other)
     repair = strike(stage, "deaf", deaf)
     has_lock = lambda: not waiter.place.before  # noqa: E731
-    await _within(stage, 2 * TTL + 0.5, has_lock, "dead leases end", "the deaf node has the lock")
+    await within(stage, 2 * TTL + 0.5, has_lock, "dead leases end", "the deaf node has the lock")
     repair()
 
 
@@ -168,7 +168,7 @@ async def waiter_without_a_link_to_the_leader(stage):
     await trio.sleep(2.5)
     stage.release(holder)
     has_lock = lambda: not waiter.place.before  # noqa: E731
-    await _within(stage, 5, has_lock, "a released lock moves on", f"{cut.name} blocks the queue")
+    await within(stage, 5, has_lock, "a released lock moves on", f"{cut.name} blocks the queue")
 
 
 # ---- revocation
@@ -178,7 +178,7 @@ async def _expect_loss(stage, holder, session):
     def is_lost():
         return session.id not in stage.world.locks.leases(holder)._renewer.sessions
 
-    await _within(stage, 4, is_lost, "a revoked lease is lost", "the voters still renew it")
+    await within(stage, 4, is_lost, "a revoked lease is lost", "the voters still renew it")
 
 
 @story

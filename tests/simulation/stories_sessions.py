@@ -63,7 +63,7 @@ def only_renewals(stage, holder, voter):
     )
 
 
-async def _lease(stage, process, ttl=TTL, resume=None):
+async def open_lease(stage, process, ttl=TTL, resume=None):
     """Open a session, and leave it without revoking its lease, which nobody renews afterwards."""
     locks = stage.world.locks
 
@@ -76,27 +76,27 @@ async def _lease(stage, process, ttl=TTL, resume=None):
     return await process.order(connect)
 
 
-async def _renew(stage, process, lease):
+async def renew(stage, process, lease):
     """Renew the lease once. The holder relies on the result if there is one."""
     try:
-        await _lease(stage, process, resume=lease)
+        await open_lease(stage, process, resume=lease)
     except LeaseLost as error:
         stage.world.locks.lost(error)
     except NoQuorum:
         pass
 
 
-async def _extend(stage, process, lease):
+async def extend(stage, process, lease):
     """Renew the lease once, with the grace period."""
     locks = stage.world.locks
-    extend = locks.leases(process).extend
-    locks.promise(process, await process.order(extend, lease, caller=Caller(1), timeout=TIMEOUT))
+    call = locks.leases(process).extend
+    locks.promise(process, await process.order(call, lease, caller=Caller(1), timeout=TIMEOUT))
 
 
-async def _unknown_to_the_leader(stage, ttl=TTL):
+async def unknown_to_the_leader(stage, ttl=TTL):
     """Return the nodes and a lease whose renewals reach only the second node."""
     leader, voter, holder = await nodes(stage)
-    lease = await _lease(stage, holder, ttl)
+    lease = await open_lease(stage, holder, ttl)
     only_renewals(stage, holder, voter)
     await trio.sleep(0.1)
     return leader, voter, holder, lease
@@ -112,15 +112,15 @@ def _is_uncommitted(leader):
 @story
 async def direct_lease_never_renewed(stage):
     _, _, holder = await nodes(stage)
-    await stage.ended(await _lease(stage, holder))
+    await stage.ended(await open_lease(stage, holder))
 
 
 @story
 async def renewal_after_the_grace(stage):
     """An ordinary renewal follows one with the grace period. The leader sees neither."""
-    _, _, holder, lease = await _unknown_to_the_leader(stage)
-    await _extend(stage, holder, lease)
-    await _renew(stage, holder, lease)
+    _, _, holder, lease = await unknown_to_the_leader(stage)
+    await extend(stage, holder, lease)
+    await renew(stage, holder, lease)
     await stage.ended(lease)
 
 
@@ -128,10 +128,10 @@ async def renewal_after_the_grace(stage):
 async def slow_voters(stage):
     """The responses to the last renewals take much longer than the voters' margin."""
     _, _, holder = await nodes(stage)
-    lease = await _lease(stage, holder, 2.0)
+    lease = await open_lease(stage, holder, 2.0)
     session = await stage.session(holder, ttl=2.0)
     stage.world.network.links = {(name, holder.name): lambda _: 0.4 for name in stage.world.nodes}
-    await _renew(stage, holder, lease)
+    await renew(stage, holder, lease)
     await trio.sleep(0.5)
     stage.world.network.cut |= {(holder.name, other) for other in stage.world.nodes}
     await stage.ended(lease, session.id)
@@ -144,10 +144,10 @@ async def fast_voters(stage):
     leader, voter, holder = await nodes(stage)
     for process in (leader, voter):
         stage.world.nemesis.run_clock(process.host, 1.01)
-    leases = [await _lease(stage, holder, ttl) for ttl in (LONG_TTL_MS / 1000, TTL)]
-    await _extend(stage, holder, leases[1])
+    leases = [await open_lease(stage, holder, ttl) for ttl in (LONG_TTL_MS / 1000, TTL)]
+    await extend(stage, holder, leases[1])
     await trio.sleep(0.5)
-    await _renew(stage, holder, leases[0])
+    await renew(stage, holder, leases[0])
     await stage.ended(*leases)
 
 
@@ -161,11 +161,11 @@ async def slewed_holder(stage):
         stage.world.nemesis.run_clock(process.host, 1.005)
     leases = []
     for ttl in (2.4, 15, 60):
-        direct = [await _lease(stage, holder, ttl) for _ in range(4)]
+        direct = [await open_lease(stage, holder, ttl) for _ in range(4)]
         granted = [await stage.grant(holder, int(ttl) + 1) for _ in range(2)]
         await trio.sleep(1)
-        await _renew(stage, holder, direct[0])
-        await _extend(stage, holder, direct[1])
+        await renew(stage, holder, direct[0])
+        await extend(stage, holder, direct[1])
         for lease in (direct[2], granted[0]):
             await stage.keep_alive(holder, lease)
         leases += direct + granted
@@ -176,7 +176,7 @@ async def slewed_holder(stage):
 async def explicit_keep_alive_of_a_session(stage):
     """It goes to the leader, which then transfers leadership and cannot be asked any more."""
     leader, voter, holder = await nodes(stage)
-    lease = await _lease(stage, holder, 3.0)
+    lease = await open_lease(stage, holder, 3.0)
     await trio.sleep(2.5)
     await stage.keep_alive(holder, lease)
     await stage.hand_over(voter)
@@ -190,13 +190,13 @@ async def explicit_keep_alive_of_a_session(stage):
 @story
 async def renewal_before_the_close(stage):
     """The close is not committed yet. A voter restarts, and then accepts a renewal."""
-    leader, voter, holder, lease = await _unknown_to_the_leader(stage, 2.0)
+    leader, voter, holder, lease = await unknown_to_the_leader(stage, 2.0)
     stage.lose_entries()
     await stage.until(lambda: _is_uncommitted(leader))
     await trio.sleep(0.1)
     await stage.restart(voter)
     await voters_ready(stage)
-    await _renew(stage, holder, lease)
+    await renew(stage, holder, lease)
     stage.heal()
     await stage.ended(lease)
 
@@ -205,22 +205,22 @@ async def renewal_before_the_close(stage):
 async def majority_lacks_the_close(stage):
     """Only the leader applies the close and the end. The voter that it has asked gets a renewal,
     restarts without a connection to the leader, and gets another one."""
-    leader, voter, holder, lease = await _unknown_to_the_leader(stage)
+    leader, voter, holder, lease = await unknown_to_the_leader(stage)
     repair = strike(stage, "stalled state", holder)
     stage.world.network.starved.add(voter.name)
     await stage.ended(lease)
-    await _renew(stage, holder, lease)
+    await renew(stage, holder, lease)
     stage.cut_link(leader, voter)
     await stage.restart(voter)
     await trio.sleep(0.3)
-    await _renew(stage, holder, lease)
+    await renew(stage, holder, lease)
     repair()
 
 
 @story
 async def restart_between_close_and_end(stage):
     """A voter that has reported the closed lease as overdue restarts, and gets a renewal."""
-    leader, voter, holder, lease = await _unknown_to_the_leader(stage, 2.0)
+    leader, voter, holder, lease = await unknown_to_the_leader(stage, 2.0)
     network = stage.world.network
     network.starved.add(holder.name)
     passes = network.lets_through
@@ -234,7 +234,7 @@ async def restart_between_close_and_end(stage):
     await stage.until(lambda: lease in stage.world.locks.closed and _is_uncommitted(leader))
     await stage.restart(voter)
     await voters_ready(stage)
-    await _renew(stage, holder, lease)
+    await renew(stage, holder, lease)
     stage.heal()
     await stage.ended(lease)
 
@@ -242,8 +242,8 @@ async def restart_between_close_and_end(stage):
 @story
 async def voter_forgets_the_grace(stage):
     """The only reachable voter that knows of a renewal with the grace period restarts."""
-    _, voter, holder, lease = await _unknown_to_the_leader(stage)
-    await _extend(stage, holder, lease)
+    _, voter, holder, lease = await unknown_to_the_leader(stage)
+    await extend(stage, holder, lease)
     await stage.restart(voter)
     await stage.ended(lease)
 
@@ -251,7 +251,7 @@ async def voter_forgets_the_grace(stage):
 # ---- changes of voters
 
 
-def _delay_copy(process):
+def delay_copy(process):
     """Keep the node from updating its copy of the leases until the returned event is set."""
     voter, may_read = process.node.renewals.voter, trio.Event()
     original = voter.refresh
@@ -267,8 +267,8 @@ def _delay_copy(process):
 @story
 async def new_voters_miss_the_grace(stage):
     """Two voters renew a lease with the grace period. Then the third becomes the only voter."""
-    leader, voter, holder, lease = await _unknown_to_the_leader(stage)
-    await _extend(stage, holder, lease)
+    leader, voter, holder, lease = await unknown_to_the_leader(stage)
+    await extend(stage, holder, lease)
     for process in (holder, voter):
         await change(leader, DemoteMember(process.name))
     await stage.ended(lease)
@@ -277,7 +277,7 @@ async def new_voters_miss_the_grace(stage):
 @story
 async def grant_and_change_in_one_read(stage):
     """The same, but the remaining voter learns of the lease and of the changes together."""
-    may_read = _delay_copy((await nodes(stage))[0])
+    may_read = delay_copy((await nodes(stage))[0])
     stage.world.after(0.6, may_read.set)
     await new_voters_miss_the_grace(stage)
 
@@ -315,13 +315,13 @@ async def snapshots_hide_a_change(stage):
     """One voter remains, renews its own lease with the grace period, and the others return. Their
     snapshots replace all of these entries before they next read the leases."""
     holder, *others = await nodes(stage)
-    lease = await _lease(stage, holder, 3.0)
+    lease = await open_lease(stage, holder, 3.0)
     await trio.sleep(0.1)
-    reads = [_delay_copy(process) for process in others]
+    reads = [delay_copy(process) for process in others]
     for process in others:
         await change(holder, DemoteMember(process.name))
     await trio.sleep(0.1)
-    await _extend(stage, holder, lease)
+    await extend(stage, holder, lease)
     for process in others:
         await change(holder, PromoteMember(process.name))
     await stage.until(lambda: len(holder.state.committed_configuration.voters) == 3)
@@ -358,9 +358,9 @@ async def restore_after_the_longest_promise(stage):
     world = stage.world
     _, _, holder = await nodes(stage)
     holder.host.slew(world.now, 0.9)
-    lease = await _lease(stage, holder, LONG_TTL_MS / 1000)
+    lease = await open_lease(stage, holder, LONG_TTL_MS / 1000)
     await trio.sleep(0.3)
-    await _extend(stage, holder, lease)
+    await extend(stage, holder, lease)
     for host in world.nodes.values():
         world.hosts.kill(host, power=False, what="is restored")
         host.machine.begin_anew()

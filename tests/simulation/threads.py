@@ -101,7 +101,8 @@ class SimulatedScheduler(Scheduler):
         self._jobs[job] = None
         if not self._stalls(job) and process.host.random.random() < 0.5:
             self._do(job)
-        process.world.after(process.host.disk_time(), self._finish, job)
+        slow = process.host.slow_saves if function == process.disk.save else 0.0
+        process.world.after(process.host.disk_time() + slow, self._finish, job)
         return future
 
     def _stalls(self, job: _Job) -> bool:

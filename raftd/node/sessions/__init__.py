@@ -17,5 +17,6 @@ That voter has either accepted the renewal before the second question, and does 
 as overdue, or it refuses the renewal. Terms play no part, so any later leader can finish the work.
 
 A voter forgets its notes when it restarts, and a new voter has none. voter.py explains how it makes
-up for that. tests/simulation/model checks these rules with spin.
+up for that, and evidence.py how a lease expires although a voter keeps restarting. voter_changes.py
+prepares the holders for a change of voters. tests/simulation/model checks these rules with spin.
 """

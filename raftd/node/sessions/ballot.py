@@ -50,6 +50,15 @@ class Ballot:
                 return True
         return False
 
+    def age_ms(self, position: int) -> int:
+        """Return the greatest age that a lease has on a whole majority. Requires `has_majority`."""
+
+        def is_reached(age_ms: int) -> bool:
+            return self.has_majority(lambda response: response.ages_ms[position] >= age_ms)
+
+        ages_ms = sorted((each.ages_ms[position] for each in self.responses), reverse=True)
+        return next(filter(is_reached, ages_ms))
+
     async def until(self, is_enough: Callable[[], bool]) -> bool:
         """Wait until `is_enough()`. Return False if all calls end before that."""
         while not is_enough():

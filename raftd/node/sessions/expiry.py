@@ -11,17 +11,19 @@ from contextlib import suppress
 
 import trio
 
-from raftd.errors import CallFailed
+from raftd.errors import CallFailed, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
-from raftd.node.requests.lease_times import SLEWED_CLOCK_ERROR, margin, tick
+from raftd.node.requests.lease_times import GRACE, SLEWED_CLOCK_ERROR, margin, tick
 from raftd.node.sessions.ballot import Ballot
-from raftd.node.sessions.renewals import Renewals
+from raftd.node.sessions.evidence import silence_in
+from raftd.node.sessions.renewals import CALL_TIMEOUT, Renewals
+from raftd.node.sessions.voter import READ_A_SECOND
 from raftd.raft import raft as algorithm
 from raftd.raft.state import LEADER
 from raftd.state_machine.kv.commands import LeaseEnd, LeaseExpire
 from raftd.state_machine.kv.queries import Lease
-from raftd.wire.client_messages import SessionsAction
+from raftd.wire.client_messages import SessionsAction, SessionsRequest
 
 LOOK_INTERVAL = 0.5
 """The most seconds between two checks. It is less than the shortest TTL of a new lease."""
@@ -32,6 +34,11 @@ MAX_ENDED = 1000
 def limit(lease: Lease) -> float:
     """Return the seconds without a renewal after which a voter reports the lease as overdue."""
     return lease.ttl_ms / 1000 * (1 + SLEWED_CLOCK_ERROR) + margin(lease.ttl_ms, is_direct=True)
+
+
+def late(lease: Lease) -> float:
+    """Return the seconds without a renewal after which the holder has missed at least one."""
+    return lease.ttl_ms / 1000 / 3
 
 
 class Expiry:
@@ -51,7 +58,7 @@ class Expiry:
         self._voter = renewals.voter
         self._append = append
         self._postponed: dict[int, float] = {}
-        """When to ask again about leases that other voters have renewed later than this one."""
+        """When to ask again about leases that were not overdue on a majority."""
 
     async def run(self) -> None:
         while True:
@@ -64,11 +71,11 @@ class Expiry:
                     await self._look()
 
     async def _look(self) -> None:
-        """Expire the leases that are overdue by this node's own notes, or wait for the next one."""
+        """Ask about the leases that are late by this node's own notes, or wait for the next one."""
         now = trio.current_time()
         self._postponed = {id_: time for id_, time in self._postponed.items() if time > now}
         left = {
-            id_: max(limit(lease) - self._voter.age(id_, now), self._postponed.get(id_, now) - now)
+            id_: max(self._until_late(lease, now), self._postponed.get(id_, now) - now)
             for id_, lease in self._voter.leases.items()
         }
         due = [id_ for id_, seconds in left.items() if seconds <= 0][:MAX_ENDED]
@@ -85,6 +92,13 @@ class Expiry:
             ended = tuple((each.id, each.granted) for each in overdue)
             await self._commit(LeaseEnd(self._state.current_term, ended))
 
+    def _until_late(self, lease: Lease, now: float) -> float:
+        """Return the seconds until the voters must be asked. If a silence has ended, they are asked
+        once more, so that they forget it."""
+        if lease.id in self._voter.evidence.silences:
+            return 0
+        return late(lease) - self._voter.heard_age(lease.id, now)
+
     def _leases(self, ids: Iterable[int]) -> list[Lease]:
         """Return the leases that still exist. If one is closed, a committed entry has closed it."""
         return [self._voter.leases[id_] for id_ in ids if id_ in self._voter.leases]
@@ -100,21 +114,68 @@ class Expiry:
         """Return the leases that a majority of the voters has not renewed within their limit."""
         if not leases:
             return []
-        ballot = self._renewals.send(action, (each.id for each in leases))
-
-        def overdue() -> list[Lease]:
-            return [each for at, each in enumerate(leases) if _is_overdue(ballot, at, each)]
-
-        await ballot.until(ballot.has_majority)
-        now, responses = trio.current_time(), ballot.responses
+        ballot = await self._ask(action, leases)
+        now = trio.current_time()
+        judge = self._until_close if action == "ask" else self._until_end
+        left = judge(ballot, leases)
+        interval = max(LOOK_INTERVAL, len(self._voter.leases) / READ_A_SECOND)
+        disputed: dict[int, Lease] = {}  # by position; another response can make them overdue
         for at, lease in enumerate(leases):
-            left = (limit(lease) - response.ages_ms[at] / 1000 for response in responses)
-            if soonest := min((seconds for seconds in left if seconds > 0), default=0):
-                self._postponed[lease.id] = now + min(soonest, LOOK_INTERVAL)
+            if left[at] > 0:
+                waits = [limit(lease) - each.ages_ms[at] / 1000 for each in ballot.responses]
+                soonest = min(interval, left[at], *(each for each in waits if each > 0))
+                self._postponed[lease.id] = now + soonest
+                if min(waits) <= 0:
+                    disputed[at] = lease
+
+        def confirmed() -> list[Lease]:
+            return [each for at, each in disputed.items() if _is_overdue(ballot, at, each)]
+
         again = min(min(self._postponed[each.id], now + tick(each.ttl_ms) / 2) for each in leases)
         with trio.move_on_at(again):  # a dead voter never responds
-            await ballot.until(lambda: len(overdue()) == len(leases))
-        return overdue()
+            await ballot.until(lambda: len(confirmed()) == len(disputed))
+        return [each for at, each in enumerate(leases) if left[at] <= 0] + confirmed()
+
+    async def _ask(self, action: SessionsAction, leases: list[Lease]) -> Ballot:
+        """Return a majority's responses. The question is repeated, so that a voter that was
+        restarting is asked again before the call to a dead voter times out. Raises NoQuorum."""
+        ballots = []
+        with trio.move_on_after(CALL_TIMEOUT):
+            while self._state.role is LEADER:
+                ballots.append(latest := self._renewals.send(action, (each.id for each in leases)))
+                with trio.move_on_after(LOOK_INTERVAL) as waiting:
+                    await latest.until(latest.has_majority)
+                for ballot in reversed(ballots):
+                    if ballot.has_majority():
+                        return ballot
+                if not waiting.cancelled_caught:
+                    break
+        raise NoQuorum("cannot reach a majority of the voters")
+
+    def _until_close(self, ballot: Ballot, leases: list[Lease]) -> list[float]:
+        """Return the seconds until each lease may be closed, and tell the voters the silences. A
+        restarted voter may have promised the grace period, so a silence must outlast that too."""
+        responses, silences, left = ballot.responses, [], []
+        for at, lease in enumerate(leases):
+            silence_ms = silence_in(responses, at, late(lease) * 1000)
+            if silence_ms or any(each.silences_ms and each.silences_ms[at] for each in responses):
+                silences.append((lease.id, silence_ms))
+            enough = max(limit(lease), lease.ttl_ms / 1000 + GRACE)
+            left.append(0 if _is_overdue(ballot, at, lease) else enough - silence_ms / 1000)
+        if silences:
+            index = self._applier.applied_index
+            self._renewals.to_voters(SessionsRequest("list", index, silences_ms=(*silences,)))
+        return left
+
+    def _until_end(self, ballot: Ballot, leases: list[Lease]) -> list[float]:
+        """Return the seconds until each lease may end, and tell the voters the final ages."""
+        ages_ms = {}
+        for at, lease in enumerate(leases):
+            known = (each.final_ages_ms[at] for each in ballot.responses if each.final_ages_ms)
+            ages_ms[lease.id] = max([ballot.age_ms(at), *(ms for ms in known if ms is not None)])
+        index = self._applier.applied_index
+        self._renewals.to_voters(SessionsRequest("list", index, final_ages_ms=(*ages_ms.items(),)))
+        return [limit(lease) - ages_ms[lease.id] / 1000 for lease in leases]
 
 
 def _is_overdue(ballot: Ballot, position: int, lease: Lease) -> bool:

@@ -75,8 +75,10 @@ class Renewals:
 
     def send(self, action: SessionsAction, ids: Iterable[int], *, grace: bool = False) -> Ballot:
         """Send a request to all voters that this node knows."""
+        return self.to_voters(SessionsRequest(action, self._applier.applied_index, (*ids,), grace))
+
+    def to_voters(self, request: SessionsRequest) -> Ballot:
         members = self._state.configuration
-        request = SessionsRequest(action, self._applier.applied_index, tuple(ids), grace)
         return self._send_to(filter(members.is_voter, members.members), request)
 
     def _send_to(self, names: Iterable[str], request: SessionsRequest) -> Ballot:

@@ -8,7 +8,8 @@ nothing and reports no ages unless its copy of the leases is recent enough:
   in the logs of a majority, so the former voters cannot renew anything afterwards.
 
 After its start and after a change of voters, it cannot know what was promised. It then assumes that
-each existing lease has just been renewed with the grace period.
+each existing lease has just been renewed with the grace period. evidence.py explains how a lease
+expires although a voter keeps restarting.
 """
 
 from __future__ import annotations
@@ -17,12 +18,14 @@ import math
 from contextlib import suppress
 
 import trio
+from msgspec.structs import replace
 
 from raftd.errors import EXPIRED, CallFailed, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.lease_times import GRACE, SLEWED_CLOCK_ERROR
 from raftd.node.requests.reads import Reads
+from raftd.node.sessions.evidence import MAX_GAP, Evidence
 from raftd.raft.configuration import Configuration
 from raftd.scheduler.future import Future
 from raftd.state_machine import features
@@ -67,6 +70,10 @@ class Voter:
         self.refreshed = trio.lowlevel.ParkingLot()
         self._renewed: dict[int, float] = {}
         """When each lease was last renewed here, plus any grace period. It never decreases."""
+        self._heard: dict[int, float] = {}
+        """For leases that existed at the start: the same without the assumed renewal, or -inf."""
+        self._started_at = -math.inf
+        self.evidence = Evidence()
         self._refused: dict[int, str] = {}
         """Leases that are known to be lost although the copy may not show it, with the reasons."""
 
@@ -77,20 +84,38 @@ class Voter:
         if request.action != "list" and not self._is_settled:
             return Future.failed(NoQuorum(f"{self._state.name} is not up to date"))
         now, ids = trio.current_time(), request.ids
+        self.evidence.record(request, now)
         if request.action == "refuse":
             self.refuse({id_: self._why_lost(id_) or EXPIRED for id_ in ids})
         lost = {id_: why for id_ in ids if (why := self._why_lost(id_)) is not None}
-        ages_ms: tuple[int, ...] = ()
+        response = SessionsResponse(self._voters, self._applier.applied_index, (*lost.items(),))
         if request.action == "renew":
             self._renew({*ids} - lost.keys(), now + _GRACE if request.grace else now)
         elif request.action != "list":
-            ages_ms = tuple(math.floor(self.age(id_, now) * 1000) for id_ in ids)
-        applied = self._applier.applied_index
-        return Future.done(SessionsResponse(self._voters, applied, (*lost.items(),), ages_ms))
+            response = self._with_ages(response, request, now)
+        return Future.done(response)
+
+    def _with_ages(
+        self, response: SessionsResponse, request: SessionsRequest, now: float
+    ) -> SessionsResponse:
+        ages_ms = tuple(math.floor(self.age(id_, now) * 1000) for id_ in request.ids)
+        if request.action == "refuse":
+            final = tuple(self.evidence.final_age_ms(id_, now) for id_ in request.ids)
+            return replace(response, ages_ms=ages_ms, final_ages_ms=final)
+        heard = (self.heard_age(id_, now) for id_ in request.ids)
+        return replace(
+            response,
+            ages_ms=ages_ms,
+            heard_ms=tuple(None if age == math.inf else math.floor(age * 1000) for age in heard),
+            uptime_ms=int((now - self._started_at) * 1000),
+            silences_ms=tuple(self.evidence.silence_ms(id_, now) for id_ in request.ids),
+        )
 
     def _renew(self, ids: set[int], time: float) -> None:
         for id_ in ids:
             self._renewed[id_] = max(self._renewed.get(id_, time), time)
+            if id_ in self._heard:
+                self._heard[id_] = max(self._heard[id_], time)
 
     def refuse(self, lost: dict[int, str]) -> None:
         """Never renew these leases again. Committed entries have closed or ended them."""
@@ -100,6 +125,10 @@ class Voter:
         """Return the seconds since the last renewal; negative during a grace period. A lease that
         was never renewed here counts from when it is first seen, because its grant is a promise."""
         return now - self._renewed.setdefault(id_, now)
+
+    def heard_age(self, id_: int, now: float) -> float:
+        """Return the age without the renewal that was assumed at the start. It can be infinite."""
+        return now - self._heard[id_] if id_ in self._heard else self.age(id_, now)
 
     @property
     def ids(self) -> set[int]:
@@ -141,10 +170,13 @@ class Voter:
             nursery.start_soon(self._follow)
 
     async def _start(self) -> None:
+        began = trio.current_time()
         while not self._has_started:
             with suppress(CallFailed):
                 if await self.refresh(stale=False):
                     self._renew({*self.leases}, trio.current_time() + _GRACE)
+                    self._heard = dict.fromkeys(self.leases, -math.inf)
+                    self._started_at = max(began, trio.current_time() - MAX_GAP)
                     self._has_started = True
             await trio.sleep(REFRESH_INTERVALS[0])
 
@@ -175,6 +207,8 @@ class Voter:
         ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
         self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
+        self._heard = {id_: time for id_, time in self._heard.items() if id_ in ids}
+        self.evidence.keep_only(ids)
         passed = [voters_of(members) for at, members in known if before < at <= index]
         may_hide_change = self._core.raft.snapshot_voters_since > before
         if may_hide_change or any(each != self._voters for each in passed):
