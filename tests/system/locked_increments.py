@@ -24,7 +24,7 @@ from tests.support.daemons.node import Node
 from tests.system.soak import surroundings
 
 TIMEOUT = 60.0
-LONGEST_S = 20.0
+LONGEST_S = 22.0
 """Faults may last longer than a lease, so that locks are lost."""
 ROUNDS_PER_FAULT = 200
 LATE = 0.05

@@ -103,7 +103,7 @@ def break_(session: CommandSession, name: str, reason: str, token: int | None) -
     """Force the holder of the lock NAME to release it.
 
     If the holder is `raftctl lock`, it stops its command, and releases the lock when the command
-    has exited. If the holder does not respond, its lease expires after about 16 seconds. The log
+    has exited. If the holder does not respond, its lease expires after about 17 seconds. The log
     records who broke the lock.
 
     If the lock has several holders (lock --max), all of them must release it, unless you select one

@@ -84,7 +84,7 @@ class _ServiceFindings:
             forget = f"If the service is retired, run `raftctl units forget {self._name}`"
             cause = (
                 "the service is down: no agent has requested its lock. After a restore or"
-                f" recovery, the agents wait for about 70 seconds. {forget}"
+                f" recovery, the agents wait for about 80 seconds. {forget}"
             )
             return finding("service-down", self._unit, cause, *self._missing_agent(set()))
         holder, *others = self._service.candidates

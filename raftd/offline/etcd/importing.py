@@ -103,7 +103,7 @@ class EtcdSource:
         if not self._keep_leases:
             click.echo(
                 f"Skipped {_count(self._leases, 'lease')} with {_count(self._dropped, 'key')}."
-                " The cluster grants no leases for its first 70 seconds; see --keep-leases."
+                " The cluster grants no leases for its first 80 seconds; see --keep-leases."
             )
         self._users.report(self._port)
 

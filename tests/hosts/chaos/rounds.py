@@ -13,7 +13,7 @@ from tests.hosts.chaos.properties import RECOVERY_S, Situation, Violation
 from tests.hosts.chaos.shapes import Shape
 from tests.hosts.package.hosts import ADDRESSES
 
-FAILOVER_S = 20
+FAILOVER_S = 22
 """After this long, a lease that nobody has renewed is over."""
 
 

@@ -15,7 +15,7 @@ from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import DEADLINE_S, Failed
 from tests.hosts.package.probe import ADDRESS, Probe
 
-GRACE_S = 10.5
+GRACE_S = 11.6
 """No lease expires for 10 s after a node has started."""
 SERVICE = "app.service"
 _PRIORITIES = {"node1": 150, "node2": 100, "node3": 50}

@@ -79,7 +79,7 @@ def test_old_and_new_agents_exclude_each_other_and_a_new_one_takes_over(old_host
     runs = [hosts["node1"].show(each, "InvocationID") for each in ("app", ADDRESS)]
     upgrade(hosts["node1"], "node1")
     wait_for_reports(hosts["node1"], "running", "waiting")
-    hosts["node1"].sh("sleep 16")  # longer than the lease that it has taken over
+    hosts["node1"].sh("sleep 19")  # longer than the lease that it has taken over
     assert [hosts["node1"].show(each, "InvocationID") for each in ("app", ADDRESS)] == runs
     fail_over(hosts, "node1", "node3")
     assert turns(hosts) == ["node1", "node2", "node1", "node3"]

@@ -169,7 +169,7 @@ def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
 @pytest.mark.parametrize(
     ("cause", "no_writes_ms", "words"),
     [
-        ("no-quorum", 0, "for 1.0 s to 19 s"),
+        ("no-quorum", 0, "for 1.0 s to 20 s"),
         ("no-quorum", 3_600_000, "for 59 min 47 s to 1 h"),
         ("no-quorum", None, "for at least 1.0 s"),
         ("disk-slow", 3_600_000, "for 1.0 s to 1 h"),  # the voters may have renewed the lease
@@ -183,7 +183,7 @@ def test_an_unrecorded_stop_includes_the_time_without_a_leader(
 
 
 @pytest.mark.parametrize(
-    ("start_ms", "words"), [(8_980_000, "for 1.0 s to 5.4 s"), (8_988_000, "for 1.0 s to 15 s")]
+    ("start_ms", "words"), [(8_980_000, "for 1.0 s to 5.7 s"), (8_988_000, "for 1.0 s to 16 s")]
 )
 def test_an_unrecorded_stop_of_an_address_includes_a_grace_period(monkeypatch, start_ms, words):
     events = [{"kind": "started", "time_ms": start_ms, "term": 1}]

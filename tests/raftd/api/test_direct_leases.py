@@ -145,7 +145,7 @@ async def test_a_holder_can_ask_for_the_grace_period_without_a_leader(tmp_path):
         assert now() + GRACE + 0.9 < held.until_ms / 1000 <= now() + GRACE + 1
         await trio.sleep_until(held.until_ms / 1000)
         assert await exists(host, session.id)
-        await trio.sleep(0.5)
+        await trio.sleep(0.12 * (GRACE + 1) + 0.4)
         assert not await exists(host, session.id)
 
 

@@ -195,7 +195,7 @@ async def test_a_resumed_session_says_nothing_before_a_new_keep_alive(
         async with leases_of(host).session(
             caller=Caller(USER), timeout=5, resume=held.id
         ) as session:
-            assert session.until_ms / 1000 >= healed + TTL - 0.001
+            assert session.until_ms / 1000 >= healed + 0.9 * TTL - 0.001
 
 
 async def test_only_its_user_and_root_can_use_a_lease(

@@ -12,7 +12,7 @@ from tests.raftd.ha.agent.elections_nodes import NODES
 
 __all__ = ["make_world"]
 
-LEASE_S = 17.5
+LEASE_S = 19.0
 """The TTL, the leader's margin, its next look, and a start."""
 WISH = f"{MOVES}{UNIT}"
 

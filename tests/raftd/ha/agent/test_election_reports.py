@@ -142,7 +142,7 @@ def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
     world.run(1)
     world.run(holder.until - 4.9 - world.now)
     assert (world.running(), holder.watchdog.resets) == ([], 1)
-    world.run(9)
+    world.run(12)
     assert world.running() == ["node2"]
 
 

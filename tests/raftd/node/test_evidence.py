@@ -1,0 +1,19 @@
+"""The silence of a lease, as the leader calculates it from the voters' responses."""
+
+from functools import partial
+
+from raftd.node.sessions.evidence import silence_in
+from raftd.wire.client_messages import SessionsResponse
+
+response = partial(SessionsResponse, ((), ()), 1)
+STEADY = response(ages_ms=(20_000,), heard_ms=(20_000,), silences_ms=(9000,))
+
+
+def test_a_restart_does_not_end_a_silence():
+    restarted = response(ages_ms=(-11_000,), heard_ms=(None,), uptime_ms=200, silences_ms=(0,))
+    assert silence_in([STEADY, restarted], 0, 800) == 9000
+
+
+def test_any_age_from_release_0_4_counts_as_a_real_renewal():
+    assert silence_in([STEADY, response(ages_ms=(-10_000,))], 0, 800) == 0
+    assert silence_in([STEADY, response(ages_ms=(1000,))], 0, 800) == 1000
