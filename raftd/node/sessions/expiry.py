@@ -124,7 +124,7 @@ class Expiry:
             if left[at] > 0:
                 waits = [limit(lease) - each.ages_ms[at] / 1000 for each in ballot.responses]
                 soonest = min(interval, left[at], *(each for each in waits if each > 0))
-                self._postponed[lease.id] = now + soonest
+                self._postponed[lease.id] = now + max(0.001, soonest)  # ages are in whole ms
                 if min(waits) <= 0:
                     disputed[at] = lease
 

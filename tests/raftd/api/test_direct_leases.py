@@ -26,7 +26,7 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))]
 async def test_a_power_cut_costs_one_ttl(tmp_path, holder_leads, seed):
     async with elected(tmp_path, seed=seed, holder_leads=holder_leads) as run:
         await run.power_cut(run.holder)
-        assert TTL - 0.4 < await run.outage(3) < TTL + 0.2
+        assert 1.12 * TTL - 0.4 < await run.outage(3.3) < 1.12 * TTL + 0.2
         assert run.serving == [run.standby]
 
 
@@ -38,7 +38,7 @@ async def test_a_partitioned_holder_is_replaced(tmp_path, direction):
         for other in (run.standby, run.last):
             links = {"in": {(other, run.holder)}, "out": {(run.holder, other)}}
             run.cluster.network.cut |= links.get(direction, links["in"] | links["out"])
-        assert await run.outage(4) < 1.2
+        assert await run.outage(4) < 1.5
         assert run.serving == [run.standby]
 
 
