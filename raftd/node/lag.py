@@ -28,6 +28,7 @@ class Lag:
         self._state = core.state
         self._health = core.health
         self._applier = applier
+        self._scheduler = core.scheduler
         shortest, longest = core.settings.raft.election_timeout
         self._interval = shortest / 2
         self._limit = STUCK_TIMEOUTS * longest
@@ -75,7 +76,11 @@ class Lag:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(self._interval)
+            is_behind = self.seconds or self._applier.applied_index < self._awaited
+            if is_behind or self._blocked_at >= 0:
+                await trio.sleep(self._interval)  # the next check may count a whole interval
+            else:
+                await self._scheduler.within(self._interval)
             self._look()
             self._look_at_commits()
             if self.seconds:

@@ -16,6 +16,8 @@ things in a row, or happens a few times a second: use `in_task`, and trio's own 
     scheduler.next(f)              in the next turn; the only method that other threads may call
     scheduler.at(time, f)          at that time; returns a Timer, which can be cancelled
     scheduler.until(time)          the same for a task: returns a Future to await
+    scheduler.between(a, b, f)     in any turn from time a on, and at time b at the latest
+    scheduler.within(seconds)      the same for a task that checks something periodically
     scheduler.in_thread(f, *args)  f blocks: a thread runs it; returns a Future of its result
     scheduler.in_task(f, *args)    f is async: a trio task runs it; returns a Future of its result
     scheduler.readable(socket, f)  whenever the socket has something to read, until `forget(socket)`
@@ -42,6 +44,7 @@ from typing import Any, Self, TypeVar
 
 import trio
 
+from raftd.scheduler.alarm import Alarm
 from raftd.scheduler.future import Future, Work
 
 T = TypeVar("T")
@@ -51,6 +54,8 @@ Jobs = queue.SimpleQueue[Call | None]
 CANCELLED_TIMERS = 1000
 """Cancelled timers are purged when the heap exceeds this size and has doubled since the last
 purge."""
+SLACK = 0.11
+"""Seconds by which `within` may be early. This exceeds the default interval between heartbeats."""
 
 
 class Timer:
@@ -98,7 +103,9 @@ class Scheduler:
         self._timers: list[tuple[float, int, Timer]] = []
         self._timer_count = 0
         self._most_timers = CANCELLED_TIMERS
-        self._earlier_timer = trio.Event()
+        self._flexible: list[tuple[float, int, Timer]] = []
+        """The timers of `between`, by their earliest time. They are also in `_timers`."""
+        self._earlier_timer = Alarm(self._next_time)
         self._is_woken = False
         self._wake = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._wake_lock = threading.Lock()
@@ -149,6 +156,25 @@ class Scheduler:
         if self._timers[0][2] is timer:
             self._earlier_timer.set()
         return timer
+
+    def between(self, earliest: float, latest: float, call: Call) -> Timer:
+        """Make the call in the first turn from `earliest` on, and wake up for it only at `latest`.
+        On an idle node, waking up costs more than most periodic checks do."""
+
+        def once() -> None:
+            timer.cancel()
+            call()
+
+        timer = self.at(latest, once)
+        heapq.heappush(self._flexible, (earliest, self._timer_count, timer))
+        return timer
+
+    def within(self, seconds: float) -> Future[None]:
+        """Return a future that is done after `seconds`, or slightly sooner in another turn."""
+        reached: Future[None] = Future()
+        latest = trio.current_time() + seconds
+        self.between(latest - min(SLACK, seconds / 2), latest, partial(reached.set, None))
+        return reached
 
     def readable(self, sock: socket.socket, call: Call) -> None:
         self._readers[sock.fileno()] = call
@@ -239,9 +265,7 @@ class Scheduler:
     async def _keep_time(self) -> None:
         """Run all timers when they are due."""
         while not self._is_over:
-            self._earlier_timer = trio.Event()
-            with trio.move_on_at(self._next_time()):
-                await self._earlier_timer.wait()
+            await self._earlier_timer.wait()
             self._call_timers()
 
     def _next_time(self) -> float:
@@ -258,6 +282,11 @@ class Scheduler:
             due.append(heapq.heappop(self._timers)[2])
         self._take_turn(timer.expire for timer in due)  # one of them may cancel another
 
+    def _call_flexible(self) -> None:
+        while self._flexible and self._flexible[0][0] <= self._turn_began:
+            heapq.heappop(self._flexible)[2].expire()
+        self._earlier_timer.set()
+
     def _take_turn(self, calls: Iterable[Callable[[], object]]) -> None:
         self._in_turn = True
         self._turn_began = trio.current_time()
@@ -265,6 +294,8 @@ class Scheduler:
         try:
             for call in calls:
                 call()
+            if self._flexible and self._flexible[0][0] <= self._turn_began:
+                self._call_flexible()
             while self._soon:
                 last, self._soon = self._soon, {}
                 for call in last:

@@ -120,7 +120,7 @@ class Degradation:
         while self._state.role is not LEADER:
             await self._core.roles_changed.park()
         interval = self._core.settings.raft.election_timeout[0] / 4
-        await self._core.scheduler.until(trio.current_time() + interval)
+        await self._core.scheduler.within(interval)
 
     @property
     def _may_step_down(self) -> bool:

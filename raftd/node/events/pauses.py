@@ -24,7 +24,7 @@ class Pauses:
         """Start the timer."""
         self._look()
         self._due = trio.current_time() + self._timeout / 4
-        self._scheduler.at(self._due, self.watch)
+        self._scheduler.between(self._due - self._timeout / 9, self._due, self.watch)
 
     def longest_ms(self, since: float) -> int:
         """Return the longest pause that ended after `since` or just before it, or 0 if none did."""

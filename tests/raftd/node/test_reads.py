@@ -106,7 +106,7 @@ async def test_only_so_much_is_read_in_the_event_loop(
 
         def counted(query: bytes) -> bytes:
             nonlocal in_place
-            in_place += 1
+            in_place += b"large" in query  # The node also reads its leases.
             return read_now(query)
 
         monkeypatch.setattr(host.store, "read_now", counted)

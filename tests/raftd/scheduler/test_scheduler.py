@@ -100,6 +100,19 @@ async def test_timers_expire_in_the_order_of_their_times(
     assert made == [("past", 0), ("early", 1), ("late", 3)]
 
 
+@pytest.mark.parametrize(("other_turn", "expected"), [(0.5, 2), (1.5, 1.5), (2, 2), (2.5, 2)])
+async def test_a_flexible_timer_expires_once_and_shares_a_turn_if_it_can(
+    autojump_clock: MockClock, scheduler: Scheduler, other_turn: float, expected: float
+) -> None:
+    made: list[float] = []
+    start = trio.current_time()
+    scheduler.between(start + 1, start + 2, lambda: made.append(trio.current_time() - start))
+    scheduler.between(start + 1, start + 2, partial(pytest.fail, "it was cancelled")).cancel()
+    scheduler.at(start + other_turn, lambda: None)
+    await trio.sleep(3)
+    assert made == [expected]
+
+
 async def test_one_timer_can_cancel_another_of_the_same_time(
     autojump_clock: MockClock, scheduler: Scheduler
 ) -> None:
