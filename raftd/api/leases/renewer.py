@@ -26,6 +26,8 @@ ANSWER_TIMEOUT = 5.0
 """Seconds that the leader or the voters have to respond. A late response is still useful."""
 LAST_TIMEOUT = 1.0
 """Seconds that the last keep-alive before a stop may take."""
+MAX_SLEEP = 1.0
+"""The most seconds between two checks, because trio's clock stops while the host is suspended."""
 TOLD_INTERVAL = 0.02
 """Seconds that a stopping node allows for sending the result to its clients."""
 TOLD_AT_ONCE = 128
@@ -50,7 +52,7 @@ class SessionRenewer:
     def begin(self, held: LeaseValidity) -> Session:
         self.lose(held.id, "it was resumed on another connection")
         session = self.sessions[held.id] = Session(held)
-        self._pause.deadline = min(self._pause.deadline, trio.current_time() + tick(held.ttl_ms))
+        self._pause.deadline = min(self._pause.deadline, _deadline(tick(held.ttl_ms)))
         if not self._is_running:
             self._is_running = True
             self._node.core.scheduler.in_task(self.run)
@@ -131,6 +133,15 @@ class SessionRenewer:
             answer = self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
         with suppress(CallFailed):  # silence is not a loss
             await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))
+            self._skip_idle_ticks()
+
+    def _skip_idle_ticks(self) -> None:
+        """Let `run` sleep until the next session is due. An unanswered renewal leaves its sessions
+        due, so it is still repeated in each tick."""
+        due_ms = min((each.due_ms for each in self.sessions.values()), default=-math.inf)
+        left = (due_ms + 1) / 1000 - self.boot_clock()
+        if 0 < left < MAX_SLEEP:
+            self._pause.deadline = max(self._pause.deadline, _deadline(left))
 
     async def _tell(
         self, ids: Sequence[int], sent: float, grace: float, lost: Mapping[int, str]
@@ -148,6 +159,12 @@ class SessionRenewer:
         session = self.sessions.pop(lease, None)
         if session is not None:
             session.lose(reason)
+
+
+def _deadline(seconds: float) -> float:
+    """Return the deadline of a cancel scope that ends in `seconds`. In the simulation, each node
+    has its own clock, which only `move_on_at` translates."""
+    return trio.move_on_at(trio.current_time() + seconds).deadline
 
 
 def lost_in(answer: KeepAliveResponse) -> dict[int, str]:
