@@ -169,7 +169,10 @@ class Queue:
         return {key.removeprefix(DRAINED) for key in self.keys(DRAINED)}
 
     def keys(self, prefix: str) -> list[str]:
-        return [item.key for item in self._do(calls.keys(prefix, stale=True)).items]
+        return [item.key for item in self.page(prefix).items]
+
+    def page(self, prefix: str) -> calls.KeysPage:
+        return self._do(calls.keys(prefix, stale=True))
 
     def member_hosts(self) -> dict[str, str]:
         """Return a map from each member's host name or IP address to the member's name."""

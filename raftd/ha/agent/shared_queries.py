@@ -29,23 +29,31 @@ class SharedQueries:
         self._host = host
         self._files = files
         self._node = ""
+        self._moves_and_drains: list[str] = []
+        self._revision = -1
+        """The store's revision just before `_moves_and_drains` was read."""
         self._states: list[str] = []
         """Each unit's line in systemd's list of units, as of the last `have_changed`."""
 
     def has_requests(self, place: QueuePlace) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
         queue = self._queue
-
-        def query() -> str:
-            return "\n".join(key for each in (HOLDS, MOVES, DRAINED) for key in queue.keys(each))
-
         try:
             self._node = self._node or queue.own(place).node
-            keys = self._shared(f"{self._node}.requests", REQUESTS_S, query).splitlines()
+            keys = self._shared(f"{self._node}.requests", REQUESTS_S, self._requests).splitlines()
         except CallFailed:
             return True
         mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{self._node}")
         return any(each in keys for each in mine)
+
+    def _requests(self) -> str:
+        """Return the keys of all holds, moves and drains, one on each line. If the store's revision
+        has not changed, that takes only one call."""
+        holds = self._queue.page(HOLDS)
+        if holds.revision != self._revision:
+            self._moves_and_drains = [*self._queue.keys(MOVES), *self._queue.keys(DRAINED)]
+            self._revision = holds.revision
+        return "\n".join([*(each.key for each in holds.items), *self._moves_and_drains])
 
     def have_changed(self, units: Collection[str], wait: Wait) -> bool:
         """Return whether the state or job of one of the units has changed since the last call."""

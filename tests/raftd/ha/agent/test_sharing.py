@@ -46,8 +46,13 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
         asked.append(prefix)
         return [each for each in stored if each.startswith(prefix)]
 
+    def page(prefix):
+        items = [SimpleNamespace(key=each) for each in keys(prefix)]
+        return SimpleNamespace(items=items, revision=len(stored))
+
     def agent(unit):
-        queue = SimpleNamespace(unit=unit, keys=keys, own=lambda _: SimpleNamespace(node="node1"))
+        own = SimpleNamespace(node="node1")
+        queue = SimpleNamespace(unit=unit, keys=keys, page=page, own=lambda _: own)
         return SharedQueries(queue, host, Files(unit, str(tmp_path)))
 
     agents = [agent(f"app{number}.service") for number in range(50)]
@@ -62,6 +67,7 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
     assert concerned() == [1, 10]
     stored.append(f"{DRAINED}node1")
     assert (len(concerned()), len(asked)) == (50, 9)
+    assert (len(concerned()), len(asked)) == (50, 10), "an unchanged store takes one call"
 
 
 def test_only_agents_from_before_the_installation_can_be_of_the_first_release(tmp_path):
