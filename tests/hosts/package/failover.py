@@ -37,7 +37,7 @@ from tests.hosts.package.machine import Failed
 
 JOURNALS = Path("build/failover")
 BLACKOUT_S = 1.3
-IDLE_S = 30
+IDLE_S = 60
 TOLERANCE_FAULTS = {
     "blackout of the holder": scenarios.blackout,
     "pause of raftd": scenarios.pause_of_raftd,
@@ -123,21 +123,23 @@ class Bench:
         if reason := history.why_missing(history.PREVIOUS):
             raise Failed(reason)
         package = earlier.package_of(history.PREVIOUS)
-        with (
-            debian.installed(_system(self._options), package) as previous,
-            self._lab(RAFTD, installed=previous) as lab,
-        ):
-            before = scenarios.idle_cpu(lab, IDLE_S)
         title = "idle CPU of three hosts"
         with self._lab(self._raftd, KEEPALIVED) as lab:
             lab.stop(KEEPALIVED)
-            now = scenarios.idle_cpu(lab, IDLE_S)
+            with (
+                debian.installed(_system(self._options), package) as installed,
+                self._lab(self._raftd, installed=installed) as previous,
+            ):
+                for each in (lab, previous):
+                    each.lead(each.gather())
+                now, before = scenarios.idle_cpu([lab, previous], IDLE_S)
             ratio = f"{now / before:.2f} times the {before:.1%} of {package.name.split('_')[1]}"
             self._cell(title, RAFTD, f"{now:.1%} of a core, {ratio}")
             lab.stop(self._raftd)
             lab.on_all("systemctl stop 'raftd@*.service'")
             lab.start(KEEPALIVED)
-            self._cell(title, KEEPALIVED, f"{scenarios.idle_cpu(lab, IDLE_S / 3):.1%} of a core")
+            (share,) = scenarios.idle_cpu([lab], IDLE_S / 6)
+            self._cell(title, KEEPALIVED, f"{share:.1%} of a core")
 
     def load(self):
         minutes, runs = self._options.minutes, []
@@ -157,7 +159,8 @@ class Bench:
     def _lab(self, *contenders, disks=False, installed=None):
         """Boot hosts, and save their journals if the row fails."""
         tree, failures = installed or self._installed, len(self.failures)
-        with Lab.boot(tree, self._shared, self._shared, contenders, disks=disks) as lab:
+        logs = Path(tempfile.mkdtemp(dir=self._shared))
+        with Lab.boot(tree, self._shared, logs, contenders, disks=disks) as lab:
             is_finished = False
             try:
                 yield lab

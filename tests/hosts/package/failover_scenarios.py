@@ -227,10 +227,16 @@ def tolerance(lab, chance, fault, longest_s, passes):
     return steps * STEP_S
 
 
-def idle_cpu(lab, seconds):
-    """Return the share of one core that all hosts use together."""
-    lab.wait_out_grace()
-    start, before = time.monotonic(), sum(host.cpu_seconds() for host in lab.hosts.values())
+def idle_cpu(labs, seconds):
+    """Return the share of one core that the hosts of each lab use together. The labs are measured
+    simultaneously, so that other load on the machine affects them equally."""
+
+    def used():
+        return [sum(host.cpu_seconds() for host in lab.hosts.values()) for lab in labs]
+
+    for lab in labs:
+        lab.wait_out_grace()
+    start, before = time.monotonic(), used()
     time.sleep(seconds)
-    used = sum(host.cpu_seconds() for host in lab.hosts.values()) - before
-    return used / (time.monotonic() - start)
+    elapsed = time.monotonic() - start
+    return [(last - first) / elapsed for first, last in zip(before, used(), strict=True)]

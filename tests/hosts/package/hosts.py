@@ -6,6 +6,7 @@ hosts["node1"] is the `Machine` of node1.
 from __future__ import annotations
 
 import ctypes
+import itertools
 import json
 import os
 import re
@@ -21,6 +22,7 @@ from tests.hosts.package.machine import DEADLINE_S, Failed, Machine
 
 ADDRESSES = {"node1": "192.0.2.1", "node2": "192.0.2.2", "node3": "192.0.2.3"}
 CLIENT = "192.0.2.100"
+_NETWORKS = itertools.count(1)
 _INTERFACE = """
 [Match]
 Name=host0
@@ -61,7 +63,7 @@ class Hosts(Mapping[str, Machine]):
         cls, installed: Path, shared: Path, logs: Path, other: Mapping[str, Path] = {}
     ) -> Iterator[Self]:
         """Boot all at the same time, in a network of their own. Some may have `other` trees."""
-        network = f"raftd-package-{os.getpid()}"
+        network = f"raftd-package-{os.getpid()}-{next(_NETWORKS)}"
 
         def start(node: str) -> Machine:
             log = logs / f"{node}.log"

@@ -104,7 +104,7 @@ class Machine:
         the machine has only the loopback."""
         self.name = name or f"raftd{os.getpid()}n{next(_NUMBERS)}"
         self._log = log
-        self._groups = [top / f"{self.name}-{os.getpid()}" for top in hierarchies()]
+        self._groups = [top / f"{self.name}-{network or os.getpid()}" for top in hierarchies()]
         for group in self._groups:
             group.mkdir(exist_ok=True)
         enter = ["nsenter", f"--net=/run/netns/{network}"] if network else []

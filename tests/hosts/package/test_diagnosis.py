@@ -56,7 +56,7 @@ def join(host, token):
 
 
 def slow_disk(hosts, leader, other):
-    group = hierarchies()[0] / f"{leader.name}-{os.getpid()}"
+    group = hierarchies()[0] / f"{leader.name}-{hosts.network}"
     (processes,) = group.rglob(f"raftd@{leader.name}.service/cgroup.procs")
     delay = ("-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=6s")
     pid = processes.read_text().split()[0]
