@@ -344,6 +344,8 @@ async def sessions_across_the_upgrade(stage):
     await stage.until(lambda: world.leader() and world.leader().node.feature_level)
     host = (await stage.nodes())[1].host
     async with holding(stage, [host], ttl=7.0):
+        for each in world.nodes.values():  # A random restart delay could exceed the TTL.
+            world.at(world.plan.upgrade + 3, world.hosts.start, each)
         await stage.until(lambda: world.up and world.up[0].node.feature_level == features.SUPPORTED)
         await trio.sleep(1)
         other = next(each for each in await nodes(stage) if each.host is not host)
