@@ -6,7 +6,7 @@ fails with an exception from raftd.errors. Each listener has its own `Budget` (b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from random import SystemRandom
 
@@ -36,7 +36,7 @@ class Api:
         self,
         node: Node,
         *,
-        reload: Callable[[], None],
+        reload: Callable[[], Awaitable[None]],
         files: SessionFiles | None = None,
         urls: Sequence[str] = (),
         peers_ca: Path | None = None,

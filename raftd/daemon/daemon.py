@@ -10,7 +10,7 @@ import os
 import random
 import signal
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -24,18 +24,19 @@ from raftd.api.leases.session_files import SessionFiles
 from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config, ConfigError
-from raftd.config.credentials import Credentials, CredentialsError
+from raftd.config.credentials import Credentials
 from raftd.daemon import formats, own_keys, ports, process, readiness, reserve
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.recording import Recording, recording
+from raftd.daemon.reload import Reload
 from raftd.daemon.systemd import ServiceManager, status_line
-from raftd.errors import Refused
 from raftd.exit_status import ExitStatus
+from raftd.journal import background
 from raftd.journal import events as journal
-from raftd.journal import levels as logs
 from raftd.node.core import NodeSettings
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.node import Node
+from raftd.node.requests.dispatch import MAX_WAITING
 from raftd.node.start import open_data
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
@@ -79,6 +80,7 @@ def run(config: Config) -> int:
             reserve.keep(config.data_dir)
             clean = True
         finally:
+            background.WRITER.finish()
             _close_disk(disk, clean=clean)
     except KeyboardInterrupt:
         log.info("interrupted during startup")
@@ -162,8 +164,9 @@ async def _run(
             keys=keys,
         )
         record.start(node)
-        manager = ServiceManager()
-        reload = _Reload(config, manager, transport)
+        background.WRITER.has_sessions = lambda: node.applier.has_sessions
+        manager = ServiceManager(scheduler)
+        reload = Reload(scheduler, config, manager, transport)
         try:
             _demand_address(config, node)
             _warn_of_other_members(config, node)
@@ -186,7 +189,7 @@ def _transport(
         scheduler,
         config.listen,
         max_message_bytes=shared.message_bytes(limits.entry_bytes, limits.append_bytes),
-        receivers=RECEIVERS_PER_PEER * max(USUAL_MEMBERS, len(config.members)),
+        receivers=RECEIVERS_PER_PEER * max(USUAL_MEMBERS, len(config.members)) + MAX_WAITING,
         credentials=own,
         own_key=keys.keyring.key,
         allow_plaintext=config.allow_plaintext,
@@ -204,7 +207,7 @@ async def _serve(
     config: Config,
     node: Node,
     manager: ServiceManager,
-    reload: _Reload,
+    reload: Reload,
     signals: AsyncIterator[int],
 ) -> None:
     """Serve clients until a signal stops the node. The node runs a little longer, to respond to
@@ -216,7 +219,7 @@ async def _serve(
         urls=config.etcd.advertised,
         peers_ca=config.peers_ca,
     )
-    api.leases.resume_locked()
+    await api.leases.resume_locked()
     socket = partial(
         serve,
         scheduler,
@@ -285,50 +288,11 @@ def _settings(config: Config) -> NodeSettings:
     )
 
 
-class _Reload:
-    """Reloads the log levels and the certificates, after SIGHUP or `raftctl reload`."""
-
-    def __init__(self, config: Config, manager: ServiceManager, transport: Transport) -> None:
-        self._config = config
-        self._manager = manager
-        self.ports: list[Callable[[], None]] = []
-        self._transport = transport
-
-    def now(self) -> None:
-        """Reload. Raises Refused, and keeps the old levels or certificates, for an invalid file."""
-        self._manager.reloading()
-        try:
-            levels = configuration.load(self._config.source).log
-            logs.configure(levels)
-            self._renew()
-            for reload_port in self.ports:
-                reload_port()
-        except (ConfigError, logs.LogSpecError) as error:
-            raise Refused(f"cannot reload, keeping the old log levels: {error}") from error
-        except CredentialsError as error:
-            raise Refused(f"cannot reload, keeping the old certificates: {error}") from error
-        finally:
-            self._manager.ready()
-        log.info("log levels are now %s", levels)
-
-    def _renew(self) -> None:
-        """Load the certificate files again for connections to peers. Raises CredentialsError."""
-        if self._config.tls is None:
-            return
-        own = credentials.load(self._config.tls, self._config.name)
-        if own.untimely:
-            raise CredentialsError(f"{own.file}: {own.untimely}")
-        self._transport.renew(own)
-
-
-async def _until_stopped(reload: _Reload, signals: AsyncIterator[int]) -> None:
+async def _until_stopped(reload: Reload, signals: AsyncIterator[int]) -> None:
     async for number in signals:
         if number != signal.SIGHUP:
             return
-        try:
-            reload.now()
-        except Refused as error:
-            log.error("%s", error)  # noqa: TRY400 - a sentence for the operator
+        reload.in_background()
 
 
 def _demand_address(config: Config, node: Node) -> None:

@@ -5,30 +5,58 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 import sdnotify
 import trio
 
 from raftd.node.admin.reports import NodeReport
+from raftd.scheduler.scheduler import Scheduler, Timer
 
 STATUS_INTERVAL = 1.0
 """Seconds between two updates of the status line."""
+RETRY_INTERVAL = 0.05
 
 
 class ServiceManager:
-    """Messages to systemd: readiness, a status line, the watchdog."""
+    """Messages to systemd: readiness, a status line, the watchdog.
 
-    def __init__(self) -> None:
-        present = bool(os.environ.get("NOTIFY_SOCKET"))
-        self._notifier = sdnotify.SystemdNotifier() if present else None
+    No method blocks. While systemd's queue is full, the newest message of each kind waits here."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._unsent: dict[str, str] = {}
+        """The messages by their first variable, oldest first."""
+        self._retry = Timer(bool)
+        self._notifier = None
+        if os.environ.get("NOTIFY_SOCKET"):
+            with suppress(OSError):
+                self._notifier = sdnotify.SystemdNotifier(debug=True)  # raises its errors
+                self._notifier.socket.setblocking(False)
 
     def close(self) -> None:
-        if self._notifier is not None and self._notifier.socket is not None:
+        if self._notifier is not None:
             self._notifier.socket.close()
 
     def _tell(self, message: str) -> None:
-        if self._notifier is not None:
-            self._notifier.notify(message)
+        kind = message.partition("=")[0]
+        self._unsent.pop(kind, None)
+        self._unsent[kind] = message
+        self._send()
+
+    def _send(self) -> None:
+        self._retry.cancel()
+        while self._unsent and self._notifier is not None:
+            kind, message = next(iter(self._unsent.items()))
+            try:
+                # sdnotify encodes as Latin-1, but systemd requires UTF-8.
+                self._notifier.notify(message.encode(errors="replace").decode("latin-1"))
+            except BlockingIOError:
+                self._retry = self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self._send)
+                return
+            except OSError:
+                pass  # nobody listens any more
+            del self._unsent[kind]
 
     def ready(self) -> None:
         self._tell("READY=1")

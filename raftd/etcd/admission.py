@@ -158,11 +158,12 @@ class Admission:
         )
         nursery.start_soon(self._api.clients.publish, port)
 
-    def reload(self) -> None:
+    async def reload(self) -> None:
         """Reload the TLS files. If `ca_file` has changed, disconnect all TLS clients.
 
         Raises CredentialsError, in which case nothing changes."""
-        before, self._files = self._files, port_tls.read(self._settings, self._api.clients.peers_ca)
+        files = await self._in_thread(port_tls.read, self._settings, self._api.clients.peers_ca)
+        before, self._files = self._files, files
         self._tls = None
         if self._files.authority != before.authority:
             self._listener.disconnect(lambda client: client.is_encrypted)

@@ -10,7 +10,7 @@ import logging
 import math
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, ClassVar, TypeVar
 
@@ -254,7 +254,12 @@ class Call(ABC):
         scope = trio.CancelScope(deadline=self.deadline)
         self.exchange.on_close = partial(self.port.crowd.add, scope.cancel)
         self.exchange.retain()
-        self.port.scheduler.in_task(self._supervise, work, scope)
+        self.port.scheduler.in_task(self.paced, self._supervise, work, scope)
+
+    async def paced(self, work: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
+        """Run one of this call's tasks: see `Poller.paced`."""
+        connection = self.exchange.connection
+        await connection.poller.paced(connection.owner, work(*args))
 
     async def _supervise(
         self, work: Callable[[], Awaitable[object]], scope: trio.CancelScope

@@ -33,7 +33,7 @@ async def snapshot(call: Call, _: Message) -> None:
 
 
 async def _send(call: Call, file: int, revision: int) -> None:
-    size = os.fstat(file).st_size
+    size = (await call.port.scheduler.in_thread(os.fstat, file)).st_size
     for start in range(0, size, _PIECE_BYTES):
         with trio.move_on_after(PATIENCE) as waiting:
             await call.room()

@@ -123,7 +123,7 @@ class _Stream:
         self._watchers[watcher.id] = watcher
         self.tell(watcher.id, created=True)
         self.call.exchange.retain()
-        self.call.port.scheduler.in_task(watcher.run)
+        self.call.port.scheduler.in_task(self.call.paced, watcher.run)
 
     def close(self) -> None:
         while self._watchers:
@@ -249,14 +249,13 @@ class _Watcher:
             self._move(events.revision)
             return
         self._move(events.revision - 1)
+        await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
         await stream.room()
         while events.revision > stream.barrier:
             stream.held_back.append(lifted := Signal(stream.call.port.crowd))
             await lifted.wait()
             await stream.room()
-        events = self._with_later(events)
-        self._send(events)
-        await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
+        self._send(self._with_later(events))
 
     def _with_later(self, events: Events) -> Events:
         """Append later revisions that are ready. As in etcd, a watch that is catching up gets

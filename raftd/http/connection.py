@@ -195,6 +195,8 @@ class Connection:
         try:
             cost = self._step()
             while cost < _CALLS_PER_TURN and self._may_read and not self._shakes_hands:
+                if self.poller.time.is_over:
+                    break
                 cost += self._step() or 1
         except (BlockingIOError, ssl.SSLWantReadError):
             pass
@@ -212,6 +214,8 @@ class Connection:
         for exchange in batch:
             self.news.pop(exchange, None)
             exchange.tell(self._listener.handler)
+            if self.news and self.poller.time.is_over:
+                break
         return max(cost, len(batch))
 
     def _shake_hands(self) -> int:

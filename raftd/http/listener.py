@@ -27,6 +27,7 @@ from raftd.http.connection import Client, Connection, Session
 from raftd.http.exchange import Exchange
 from raftd.http.http1 import Http1
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.time_slice import TimeSlice
 from raftd.scheduler.turns import Owner
 from raftd.transport.listening import Listening, bind
 from raftd.wire.address import Address
@@ -116,7 +117,7 @@ class Listener:
             while True:
                 await trio.lowlevel.wait_readable(sock)
                 try:
-                    for _ in range(_ACCEPTED_AT_ONCE):
+                    for _ in TimeSlice().steps(_ACCEPTED_AT_ONCE):
                         accepted, remote = sock.accept()
                         local = accepted.getsockname()
                         hosts = [each[0].removeprefix("::ffff:") for each in (remote, local)]

@@ -14,7 +14,9 @@ import os
 import re
 import sys
 from collections.abc import Mapping
+from functools import partial
 
+from raftd.journal.background import WRITER
 from raftd.journal.events import CRITICAL, PRIORITIES, TRACE, Journal
 
 MODULES = ("raft", "node", "storage", "state", "transport", "varlink", "http", "etcd", "daemon")
@@ -119,6 +121,8 @@ class _Lines(logging.StreamHandler):  # type: ignore[type-arg]
     def __init__(self, journal: Journal | None) -> None:
         super().__init__(sys.stderr)
         self._journal = journal
+        self._is_file = os.path.isfile(2)  # noqa: PTH113 - a descriptor
+        self._dropped = 0
         self.setFormatter(_OneLine(journal is not None))
 
     def close(self) -> None:
@@ -127,10 +131,24 @@ class _Lines(logging.StreamHandler):  # type: ignore[type-arg]
         super().close()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if self._journal is not None and self._journal.send(record, _message(record)):
-            return
-        self.stream = sys.stderr
-        super().emit(record)
+        if not WRITER.is_needed(is_file=self._is_file):
+            if not self._send(record):
+                self.stream = sys.stderr
+                super().emit(record)
+        # Formatting a traceback reads source files.
+        elif WRITER.is_busy or record.exc_info or not self._send(record):
+            record.msg, record.args = record.getMessage(), ()
+            if self._dropped:
+                record.msg += f" (dropped {self._dropped} earlier messages: the log was blocked)"
+            self._dropped = 0 if WRITER.add(partial(self._write, record)) else self._dropped + 1
+
+    def _send(self, record: logging.LogRecord) -> bool:
+        return self._journal is not None and self._journal.send(record, _message(record))
+
+    def _write(self, record: logging.LogRecord) -> None:
+        """Write in the background. sys.stderr has a lock, for which the exit would have to wait."""
+        if not self._send(record):
+            os.write(2, f"{self.format(record)}\n".encode())
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - logging's name
         """Ignore write errors, so that the node keeps running if nobody reads stderr."""

@@ -55,8 +55,8 @@ class Core:
     """A read-only view of the algorithm's state."""
     disk: Disk
     machine: StateMachine
-    machine_lock: trio.Lock
-    """Must be held to change the state machine."""
+    machine_lock: trio.Semaphore
+    """Must be held to change the state machine. Unlike a trio.Lock, it needs no task."""
     scheduler: Scheduler
     settings: NodeSettings
     health: Health

@@ -115,7 +115,7 @@ class Node:
             raft.state,
             disk,
             machine,
-            trio.Lock(),
+            trio.Semaphore(1, max_value=1),
             scheduler,
             settings,
             Health(raft, disk, settings.priority, stall_limit),

@@ -51,7 +51,7 @@ class Batches:
     def apply(self, batch: Sequence[Committed], context: MakeContext | None) -> list[bytes]:
         """Apply a batch, and return its results.
 
-        Only the event loop's short batches wait for `flush`. Others get a transaction of their
+        Only the short batches of `Pace.apply` wait for `flush`. Others get a transaction of their
         own, without the lock, so that no reader waits for a slow command.
         """
         level, last = batch[0].feature_level, batch[-1]
@@ -136,9 +136,6 @@ class Batches:
             finally:
                 self._connection.rollback()  # does nothing after COMMIT
             self.unflushed, self._results = [], []
-            # The first read after a commit writes to SQLite's memory-mapped index. That blocks on a
-            # frozen file system, so it is not left to the event loop.
-            database.position(self._connection)
 
     def keep(self, context: bytes) -> None:
         """Store `context`. Always write to the file: the term is changed and changed back, because

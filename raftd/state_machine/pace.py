@@ -1,4 +1,4 @@
-"""`Pace.apply`: keeps the event loop from applying entries for too long.
+"""`Pace.apply`: applies entries in short steps, because the event loop or readers wait meanwhile.
 
 The cost of a command depends on the state, so it is not known in advance. SQLite is interrupted at
 the time limit, and the transaction is rolled back. The node then tries fewer entries at a time, and

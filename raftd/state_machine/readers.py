@@ -7,10 +7,25 @@ import sqlite3
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from time import perf_counter
 
 from raftd.state_machine import database
 
 _IDLE_LIMIT = 4
+SLICE_S = 0.01
+SLICE_BYTES = 256 << 10
+"""After this time, or this many bytes of results, a thread passes them on to the clients."""
+
+
+def first_answers(answers: Iterator[bytes]) -> list[bytes]:
+    """Take as many answers as fit into one slice, and at least one."""
+    taken, size, end = [], 0, perf_counter() + SLICE_S
+    for answer in answers:
+        taken.append(answer)
+        size += len(answer)
+        if size >= SLICE_BYTES or perf_counter() > end:
+            break
+    return taken
 
 
 class Readers:

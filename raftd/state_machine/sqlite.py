@@ -18,7 +18,7 @@ from raftd.state_machine.batches import Batches
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.errors import CorruptState, OSErrors, StateError, give_up, remove
 from raftd.state_machine.kv.tables import KeyValueTables
-from raftd.state_machine.readers import Readers
+from raftd.state_machine.readers import Readers, first_answers
 from raftd.state_machine.state_machine import Committed
 from raftd.state_machine.tables import Tables
 
@@ -87,6 +87,10 @@ class SqliteState:
     def context(self) -> bytes:
         return self._batches.context
 
+    @property
+    def last_session_index(self) -> int:
+        return self._tables.last_session_index
+
     def apply(
         self,
         batch: Sequence[Committed],
@@ -124,7 +128,7 @@ class SqliteState:
             self._writer.commit()  # after some errors, SQLite has ended it already
 
     def read_now(self, query: bytes) -> bytes:
-        """Run a quick query in the event loop, where nothing is applied meanwhile."""
+        """Run a quick query on the writing connection, while nothing is applied."""
         try:
             return self._batches.query(query)
         except sqlite3.Error:
@@ -140,13 +144,25 @@ class SqliteState:
             with batches.lock, self._os_errors:
                 if batches.unflushed:
                     return batches.query(query)
+        return self._read_flushed([query])[0]
+
+    def read_several(self, queries: Sequence[bytes]) -> list[bytes]:
+        """Unflushed entries are read from the writing connection, which saves a commit."""
+        batches = self._batches
+        if batches.unflushed:
+            with batches.lock, self._os_errors:
+                if batches.unflushed:
+                    return first_answers(map(batches.query, queries))
+        return self._read_flushed(queries)
+
+    def _read_flushed(self, queries: Sequence[bytes]) -> list[bytes]:
         with (
             self._os_errors,
             self._readers.connection() as connection,
             database.Transaction(connection, "DEFERRED") as cursor,
         ):
-            applied_index, _ = database.position(connection)
-            return self._tables.query(cursor, query, applied_index)
+            index, _ = database.position(connection)
+            return first_answers(self._tables.query(cursor, each, index) for each in queries)
 
     def is_quick(self, query: bytes) -> bool:
         return self._tables.is_quick(query)

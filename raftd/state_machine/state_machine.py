@@ -74,8 +74,8 @@ class StateMachine(Protocol):
     """The replicated state of one node. Any thread may call the methods.
 
     Of `apply`, `read_now` and `restore` only one runs at a time. `snapshot` runs during the first
-    two, but not during `restore`. `read` and `verify` run at any time. The event loop itself calls
-    `read_now`, and `apply` for short batches: everything else in the node waits meanwhile.
+    two, but not during `restore`. `read`, `read_several` and `verify` run at any time. While there
+    is no direct lease, the event loop itself calls `read_now`, and `apply` for short batches.
 
     The paths of snapshots are names in raftd.storage's `Files`. On a simulated disk, a state
     machine reads and writes them through that.
@@ -99,6 +99,11 @@ class StateMachine(Protocol):
     @property
     def context(self) -> bytes:
         """What the last `apply` with a context has stored with the state; empty if none has."""
+        ...
+
+    @property
+    def last_session_index(self) -> int:
+        """The index of the last direct lease that `apply` has granted in this process, or 0."""
         ...
 
     def apply(
@@ -130,6 +135,11 @@ class StateMachine(Protocol):
 
     def read(self, query: bytes) -> bytes:
         """Answer a query from the state after some batch. Raises ValueError if it is invalid."""
+        ...
+
+    def read_several(self, queries: Sequence[bytes]) -> list[bytes]:
+        """Answer the first of these quick queries, at least one, at less cost than `read`. The time
+        and the size of the results decide how many."""
         ...
 
     def is_quick(self, query: bytes) -> bool:

@@ -58,6 +58,11 @@ class Tables(Protocol):
         of checkpoints."""
         ...
 
+    @property
+    def last_session_index(self) -> int:
+        """The index of the last direct lease that `apply` has granted in this process, or 0."""
+        ...
+
     def knows(self, body: bytes) -> bool:
         """Return whether `apply` supports this kind of command. It may still be invalid."""
         ...

@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 import os
 import time
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from raftd.journal.background import WRITER
 from raftd.state_trace.events import SAVED, Past, TraceEvent, line
 
 log = logging.getLogger("raftd.daemon")
@@ -49,6 +51,14 @@ class TraceFile:
             return
         self._time = max(self._time + 1, time.time_ns())
         data = line(event, self._time)
+        if not WRITER.is_needed(is_file=True):
+            self._append(data)
+        elif not WRITER.add(partial(self._append, data)):
+            self._end("the disk is too slow")
+
+    def _append(self, data: bytes) -> None:
+        if self._failed:
+            return
         try:
             complete = self._file.write(data) == len(data)
         except OSError as error:

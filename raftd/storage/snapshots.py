@@ -18,6 +18,7 @@ new snapshot, and possibly parts of older ones. The next start removes the lefto
 from __future__ import annotations
 
 import hashlib
+import itertools
 import re
 import threading
 from pathlib import Path
@@ -59,8 +60,8 @@ class Snapshots:
         self._files = files
         self._directory = directory
         self._adopting = threading.Lock()
-        self._lock = threading.Lock()  # for `newest` and its path; never held during slow IO
-        self._counter = 0
+        self._lock = threading.Lock()  # keeps `newest` from being replaced while it is opened
+        self._numbers = itertools.count(1)
         self.newest: SnapshotMetadata | None = None
         if files.size(directory) is None:
             raise DirectoryDamaged(directory, "the snapshot directory is missing")
@@ -79,9 +80,7 @@ class Snapshots:
 
     def new_path(self) -> Path:
         """Return an unused path in the directory. A start removes files that are left there."""
-        with self._lock:
-            self._counter += 1
-            return self._directory / f"{self._counter}.tmp"
+        return self._directory / f"{next(self._numbers)}.tmp"
 
     def write(self, path: Path, offset: int, data: bytes) -> None:
         """Write a part of a file from `new_path`. After an OSError, write it again."""

@@ -54,7 +54,7 @@ class Wal:
         self._segment_bytes = segment_bytes
         self._segments = recovery.segments
         self._index = recovery.log.index
-        self._lock = threading.Lock()  # for _segments and _index; never held during slow IO
+        self._lock = threading.Lock()  # for _segments and _index; never held during I/O
         self._deleting = threading.Lock()  # segments are deleted in order, by one thread
         self._supply = SegmentSupply(files, recovery.directory, segment_bytes)
         self._handle = files.open(self._active.path)
@@ -320,13 +320,19 @@ class Wal:
         self._files.fsync_dir(self._directory)
 
     def _reader(self, sequence: int, index: int) -> SegmentReader:
-        """Open a segment under the lock. After that it can be read even if it is deleted."""
+        """Open a segment. After that it can be read even if it is deleted."""
         with self._lock:
             position = sequence - self._segments[0].header.sequence
             if position < 0:
                 raise NotInLog(index, self._index.first_index, self._index.last_index)
             segment = self._segments[position]
+        try:
             return SegmentReader(self._files, segment.path, segment.used)
+        except FileNotFoundError:
+            with self._lock:
+                if sequence >= self._segments[0].header.sequence:
+                    raise
+                raise NotInLog(index, self._index.first_index, self._index.last_index) from None
 
     def _start_within(self, lowest: int, next_index: int, max_bytes: int) -> int:
         """Return the first index from which the entries before `next_index` certainly fit into

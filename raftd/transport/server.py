@@ -11,7 +11,8 @@ from __future__ import annotations
 import logging
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from pathlib import Path
 
 import pynng
@@ -41,6 +42,7 @@ Handler = Callable[[bytes, Certified | None], Future[bytes | None]]
 
 MAX_CONNECTIONS = 256
 """Far more than the members need, and far fewer than the files that a process may open."""
+FREE_RECEIVERS = 48
 ANSWER_TIMEOUT = 5.0
 """Seconds until a response must fit into the connection's buffers."""
 PAUSES = (0.001, 0.05)
@@ -111,9 +113,11 @@ class Receiver:
             future = self._handler(request, sender)
         except Exception as error:
             future = Future.failed(error)
+        self._server.count_waiting(1)
         future.when_done(self._answer)
 
     def _answer(self, future: Future[bytes | None]) -> None:
+        self._server.count_waiting(-1)
         try:
             answer = future.result()
         except Exception:
@@ -166,6 +170,9 @@ class Server:
         """The connection of the request that was last passed to the handler."""
         self._listening: Listening | None = None
         self._receivers: list[Receiver] = []
+        self._unused: Iterator[Receiver] = iter(())
+        """Creates the remaining receivers, when they are needed."""
+        self._waiting = 0
         self.is_closed = False
 
     @property
@@ -236,7 +243,15 @@ class Server:
 
     def answer(self, handler: Handler, receivers: int) -> None:
         """Handle up to `receivers` requests at a time, until closed."""
-        self._receivers = [Receiver(self, self._socket, handler) for _ in range(receivers)]
+        self._unused = (Receiver(self, self._socket, handler) for _ in range(receivers))
+        self.count_waiting(0)
+
+    def count_waiting(self, change: int) -> None:
+        """Count the receivers that wait for their handler, and add others in their place."""
+        self._waiting += change
+        missing = self._waiting + FREE_RECEIVERS - len(self._receivers)
+        if missing > 0 and not self.is_closed:
+            self._receivers += islice(self._unused, missing)
 
     def close(self) -> None:
         self.is_closed = True

@@ -33,6 +33,8 @@ from raftd.varlink.tasks import Tasks
 
 _TURN = 64
 """The number of calls that are started before other connections get their turn."""
+_WEIGHT_OF_TASK = 16
+"""A call with a task needs as much memory and time as this many others."""
 
 
 class Connection:
@@ -70,7 +72,8 @@ class Connection:
             caller,
             self._replies,
             spawn=self._spawn,
-            turn=partial(poller.turn, owner),
+            poller=poller,
+            owner=owner,
             on_end=self._task_ended,
             has_left=partial(_has_hung_up, sock),
         )
@@ -182,11 +185,20 @@ class Connection:
         while count < room and pending and replies.held < most:
             count += 1
             self._begin(pending.popleft())
+            if pending and self._poller.time.is_over:
+                break
         return count
 
     def _free_slots(self) -> int:
         """Return how many more calls may be started."""
-        return self._limits.in_flight - max(len(self._replies.slots), self._running)
+        most = self._limits.in_flight if self._poller.pipelined < self._limits.pipelined else 1
+        return most - max(len(self._replies.slots), self._running)
+
+    def _count_running(self, slot: ReplySlot, weight: int) -> None:
+        if self._running:
+            slot.weight = weight
+            self._poller.pipelined += weight
+        self._running += 1
 
     def _begin(self, data: bytes) -> None:
         """Start a call, or reply to it immediately. Raises Malformed."""
@@ -207,7 +219,7 @@ class Connection:
         incoming.held -= size
         slot = replies.take_slot(size, oneway=call.oneway is True)
         if method.needs_task:
-            self._running += 1
+            self._count_running(slot, _WEIGHT_OF_TASK)
             self._tasks.begin(slot, method, arguments, stream=call.more is True)
             if self._tasks.has_streams:
                 self._poller.check_regularly(self)
@@ -218,7 +230,7 @@ class Connection:
             replies.fill(slot, message.encode_error(method.failure(error)))
             return
         if isinstance(answer, Later):
-            self._running += 1
+            self._count_running(slot, 1)
             future = answer.answer.future
             future.recipient = slot
             future.when_done(partial(self._done, slot, method, answer))
@@ -231,6 +243,7 @@ class Connection:
     ) -> None:
         """Answer a call whose result has arrived."""
         self._running -= 1
+        self._poller.pipelined -= slot.weight
         try:
             failed = future.error
             try:
@@ -280,8 +293,9 @@ class Connection:
             self._poller.unwatch(self._socket)
         self._is_watched = wanted
 
-    def _task_ended(self) -> None:
+    def _task_ended(self, slot: ReplySlot) -> None:
         self._running -= 1
+        self._poller.pipelined -= slot.weight
         self._poller.soon(self.proceed)
 
     def _progress(self) -> None:

@@ -38,6 +38,8 @@ class ReplySlot(msgspec.Struct, eq=False):
     replies: Replies
     reply: bytes | None = None
     turn: trio.Event | None = None
+    weight: int = 0
+    """The call's share of `Poller.pipelined`."""
 
     @property
     def is_gone(self) -> bool:

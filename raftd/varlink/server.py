@@ -21,6 +21,7 @@ from raftd.api.base.access import Caller
 from raftd.api.base.budget import Budget
 from raftd.api.base.limits import Limits
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.time_slice import TimeSlice
 from raftd.scheduler.turns import Owner, Turns
 from raftd.varlink import message, protocol
 from raftd.varlink.connection import Connection
@@ -137,7 +138,7 @@ class _Server:
             else:
                 await trio.lowlevel.wait_readable(listener)
             try:
-                for _ in range(_ACCEPTED_AT_ONCE):
+                for _ in TimeSlice().steps(_ACCEPTED_AT_ONCE):
                     self._add(listener.accept()[0])
             except (BlockingIOError, ConnectionAbortedError):
                 pass

@@ -2,7 +2,8 @@
 
 A call with "more" is a stream: its handler sends replies until it returns or the client is gone.
 Such a handler can run for a long time without yielding, for example to read a page of the log. It
-therefore waits for its turn before it starts, and a stream also waits after each reply.
+therefore waits for its turn before it starts, and a stream also waits after each reply. A session
+waits only before it starts: its holder must learn of each renewal, however many clients are queued.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ from typing import Any
 
 import trio
 
+from raftd.api.base.poller import Poller
 from raftd.api.metrics.requests import OK
+from raftd.scheduler.turns import Owner
 from raftd.varlink import message
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.handlers.dispatch import Method
@@ -26,8 +29,8 @@ _BYTES_OF_CALL = 512
 class Tasks:
     """The handler tasks of one connection.
 
-    `spawn` starts a task, `turn` is `Poller.turn`, and `on_end` is called when a handler has
-    finished, before its reply is sent. `has_left` returns whether the client has hung up."""
+    `spawn` starts a task, and `on_end` is called when a handler has finished, before its reply is
+    sent. `has_left` returns whether the client has hung up."""
 
     def __init__(
         self,
@@ -35,14 +38,16 @@ class Tasks:
         replies: Replies,
         *,
         spawn: Callable[..., Any],
-        turn: Callable[..., Awaitable[None]],
-        on_end: Callable[[], object],
+        poller: Poller,
+        owner: Owner,
+        on_end: Callable[[ReplySlot], object],
         has_left: Callable[[], bool],
     ) -> None:
         self._caller = caller
         self._replies = replies
         self._spawn = spawn
-        self._turn = turn
+        self._turn = partial(poller.turn, owner)
+        self._paced = partial(poller.paced, owner)
         self._on_end = on_end
         self._has_left = has_left
         self._had_left: bool | None = None
@@ -84,12 +89,13 @@ class Tasks:
     ) -> None:
         try:
             await self._turn()
-            data = message.encode({"parameters": await method.handler(caller, *arguments)})
+            work = _encoded(method.handler(caller, *arguments))
+            data = await (work if method.is_session else self._paced(work))
             method.results[OK] += 1
         except Exception as error:
             data = message.encode_error(method.failure(error))
         finally:
-            self._on_end()
+            self._on_end(slot)
         self._replies.fill(slot, data)
 
     async def _stream(
@@ -97,7 +103,7 @@ class Tasks:
     ) -> None:
         caller = Call(
             self._caller.caller,
-            partial(self._send_part, slot),
+            partial(self._send_part, slot, method),
             lambda parts: self._replies.send_part_now(slot, b"".join(parts)),
             self._client_has_left,
         )
@@ -112,6 +118,7 @@ class Tasks:
     async def _send_part(
         self,
         slot: ReplySlot,
+        method: Method,
         reply: Reply | bytes,
         *,
         patience: float | None = None,
@@ -119,4 +126,9 @@ class Tasks:
     ) -> None:
         part = reply if isinstance(reply, bytes) else message.encode_part(reply)
         await self._replies.send_part(slot, part, patience, files)
-        await self._turn(1 + len(part) // _BYTES_OF_CALL)  # the next one probably takes as long
+        if not method.is_session:  # pay for the next part, which probably takes as long
+            await self._turn(1 + len(part) // _BYTES_OF_CALL)
+
+
+async def _encoded(reply: Awaitable[Reply]) -> bytes:
+    return message.encode({"parameters": await reply})

@@ -107,6 +107,13 @@ class Machine:
     def read(self, query: bytes) -> bytes:
         return self._tables.query(self._cursor, query, self.last_applied)
 
+    def read_several(self, queries):
+        return [*map(self.read, queries)]
+
+    @property
+    def last_session_index(self):
+        return self._tables.last_session_index
+
     read_now = read
     reading = nullcontext
 

@@ -20,7 +20,6 @@ import trio
 
 from raftd.errors import CallFailed
 from raftd.state_machine.kv.commands import Get, Put, encode
-from raftd.state_machine.replay import apply_entries
 from tests.simulation.locks import EXPECTED_ERRORS
 from tests.simulation.logins import Tokens
 from tests.simulation.stage import Stage
@@ -139,7 +138,7 @@ class Majority:
             case "stalled disk":
                 host.stalls = lambda function: True
             case "stalled state":
-                host.stalls = lambda function: function is apply_entries
+                host.stalls = lambda function: "apply" in getattr(function, "__name__", "")
                 if host.process is not None:
                     host.process.enter(host.process.stall_state)
             case "differing state":

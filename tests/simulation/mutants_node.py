@@ -33,6 +33,7 @@ from raftd.state_machine.kv.commands import Changed, encode
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import ForwardRequest
 from tests.simulation import stories
+from tests.simulation.machine import Machine
 from tests.simulation.mutations import mutation
 from tests.simulation.patches import Patches
 
@@ -262,7 +263,7 @@ def applied_write_is_sent_again(patches: Patches) -> None:
 
 @mutation("a node does not look for its writes in a snapshot", story=stories.write_in_a_snapshot)
 def write_in_a_snapshot_is_sent_again(patches: Patches) -> None:
-    patches.set(Writes, "_skipped", Writes._end_term)
+    patches.set(Writes, "_skipped", lambda self, _: self._end_term())
 
 
 @mutation("only entries decide that a write was not done", story=stories.write_lost_with_a_log)
@@ -317,3 +318,13 @@ def wiped_member_is_accepted(patches: Patches) -> None:
             return True
 
     original = patches.set(Admission, "admits", admits)
+
+
+@mutation("the event loop uses SQLite although direct leases exist", "locks")
+def sqlite_in_the_loop(patches: Patches) -> None:
+    patches.set(Applier, "has_sessions", False)
+
+
+@mutation("the event loop uses SQLite until the voter has read a new lease", "locks")
+def sqlite_in_the_loop_after_a_grant(patches: Patches) -> None:
+    patches.set(Machine, "last_session_index", 0)

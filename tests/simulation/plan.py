@@ -19,7 +19,7 @@ from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
 from raftd.node.core import NodeSettings
 from raftd.node.peers import exchange
-from raftd.node.requests import lease_times, leases, reads
+from raftd.node.requests import lease_times, leases, queries
 from raftd.node.sessions import expiry, voter
 from raftd.raft.state import Settings
 from raftd.state_machine import features
@@ -146,8 +146,8 @@ class Plan(msgspec.Struct, frozen=True):
             (applier, "MAX_IN_PLACE", self.in_place),
             (applier, "BATCH_BYTES", self.batch_bytes),
             (exchange, "MAX_CALLS", self.most_calls),
-            (reads, "MAX_IN_PLACE", self.in_place),
-            (reads, "SLICE_BYTES", self.batch_bytes),
+            (queries, "MAX_IN_PLACE", self.in_place),
+            (queries, "SLICE_BYTES", self.batch_bytes),
             (upkeep, "LOOK_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
             *(self._of_leases if self.lockers and not self.slewed else ()),

@@ -29,6 +29,7 @@ from raftd.storage.disk import Disk, DiskFull
 from raftd.transport.trust import Certified
 from tests.raftd.storage.simulation import Crashed
 from tests.simulation.host import NOON, Host
+from tests.simulation.loop_guard import GuardedMachine
 from tests.simulation.machine import Machine
 from tests.simulation.network import Port
 from tests.simulation.shadow import Attempt, Durable, ShadowLog
@@ -83,6 +84,7 @@ class Process:
         self.name = host.name
         self.disk = disk
         self.machine = machine
+        self.is_in_thread = False
         self.is_dead = False
         self.is_stopped = self.was_stopped = False
         self.is_ending = False
@@ -121,7 +123,7 @@ class Process:
                     self.node = Node(
                         self.scheduler,
                         self.disk,
-                        self.machine,
+                        GuardedMachine(self),
                         self.port,
                         world.plan.node_settings(self.name, world.now),
                         dice=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
@@ -181,9 +183,9 @@ class Process:
             if entries[-1].term > writes._sent_term:
                 self.world.count("writes of an older term decided")
 
-    def _look_at_skipped_writes(self) -> None:
+    def _look_at_skipped_writes(self, results) -> None:
         if sent := self.node.writes._sent:
-            is_done = sent.keys() & self.machine.answers(self.name)
+            is_done = sent.keys() & results
             self.world.count(f"waiting write {'in' if is_done else 'not in'} a snapshot")
 
     def _applied(self, entries: Sequence[Committed], results: Sequence[bytes]) -> None:

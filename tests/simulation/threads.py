@@ -110,11 +110,14 @@ class SimulatedScheduler(Scheduler):
         return stalls is not None and stalls(job.function)
 
     def _do(self, job: _Job) -> None:
+        self._process.is_in_thread = True
         try:
             job.do()
         except Crashed as crash:
             self._process.world.hosts.crashed(self._process, crash)
             raise
+        finally:
+            self._process.is_in_thread = False
 
     def _finish(self, job: _Job) -> None:
         """Its time is over."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 
 from raftd.api.admin.barrier import catch_up
@@ -22,7 +22,7 @@ log = logging.getLogger("raftd.node")
 class Cluster:
     """The cluster as the node `name` sees it. Timeouts are in seconds."""
 
-    def __init__(self, node: Node, reload: Callable[[], None]) -> None:
+    def __init__(self, node: Node, reload: Callable[[], Awaitable[None]]) -> None:
         self._node = node
         self._reload = reload
 
@@ -50,10 +50,10 @@ class Cluster:
         check(caller, Action.ADMINISTER)
         return await self._node.drain(name, drained=drained, force=force, timeout=timeout)
 
-    def reload(self, *, caller: Caller) -> None:
+    async def reload(self, *, caller: Caller) -> None:
         check(caller, Action.ADMINISTER)
         try:
-            self._reload()
+            await self._reload()
         except Exception as error:
             raise Refused(str(error)) from error
 

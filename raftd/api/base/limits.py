@@ -49,6 +49,8 @@ class Limits(msgspec.Struct, frozen=True):
     replies add up to this size."""
     in_flight: int = 1024
     """The maximum number of pending calls on one connection."""
+    pipelined: int = 8192
+    """The same for all connections together. Each may still have one pending call."""
     memory_bytes: int = 256 << 20
     """The maximum size of the calls and replies of all connections together."""
     message_timeout: float = 30.0

@@ -1,21 +1,25 @@
 """Decides when each connection is read: `Poller.watch`.
 
 Calls that arrive on several sockets at the same time are started together, so that their writes
-become one batch in the log. If there are too many for one turn of the event loop, the rest waits
-for the next turn. raftd.scheduler.turns decides the order.
+become one batch in the log. If there are too many for one turn of the event loop, or they take too
+long, the rest waits for the next turn. raftd.scheduler.turns decides the order.
 """
 
 from __future__ import annotations
 
 import socket
+import types
+from collections.abc import Coroutine, Generator
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol, TypeVar, cast
 
 import trio
 
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.time_slice import SECONDS, TimeSlice
 from raftd.scheduler.turns import Owner, Turns
 
+T = TypeVar("T")
 _CALLS_PER_TURN = 128
 _CHECK_SECONDS = 1.0
 
@@ -61,6 +65,13 @@ class Poller:
         self._gives_turns = False
         self._left = _CALLS_PER_TURN
         """Calls that may still start in this turn of the event loop."""
+        self.time = TimeSlice()
+        """The time for those calls. A source stops starting calls when it is over."""
+        self._task_seconds = 0.0
+        """The time that `paced` tasks have used since turns were last given."""
+        self._has_delayed = self._is_closed = False
+        self.pipelined = 0
+        """The weight of the calls in flight, except for the first of each connection."""
         self._checked: set[Source] = set()
 
     def watch(self, sock: socket.socket, source: Source) -> None:
@@ -72,22 +83,24 @@ class Poller:
 
     def _has_input(self, source: Source) -> None:
         """Start the source's calls immediately, or queue the source if this turn is used up."""
-        if self._left <= 0:
+        if not self._gives_turns:
+            self._begin_turn()
+        elif self._left <= 0 or self.time.is_over:
             if not self.wait_turn(source):
                 source.pause()  # or the socket would be reported again in every turn
             return
-        if not self._gives_turns:
-            # Schedule this first, so that the work that calls defer runs once, after all turns.
-            self._gives_turns = True
-            self._scheduler.soon(self._give_turns)
         self._left -= source.take_turn() or 1
+
+    def _begin_turn(self) -> None:
+        # Schedule this first, so that the work that calls defer runs once, after all turns.
+        self._gives_turns, self.time = True, TimeSlice()
+        self._scheduler.soon(self._give_turns)
 
     def wait_turn(self, source: Waiting) -> bool:
         """Give `source` a turn soon. Returns False if it is already waiting for one."""
         is_new = self._waiting.add(source)
         if not self._gives_turns:
-            self._gives_turns = True
-            self._scheduler.soon(self._give_turns)
+            self._begin_turn()
         return is_new
 
     async def turn(self, owner: Owner, calls: int = _CALLS_PER_TURN) -> None:
@@ -97,6 +110,47 @@ class Poller:
         self.wait_turn(step)
         await step.may_begin.wait()
 
+    @types.coroutine
+    def paced(self, owner: Owner, work: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
+        """Await a client's `work`, but delay each further step while tasks have used up their time.
+
+        One event, such as a commit or a timeout, can wake thousands of tasks, and trio would run
+        them all before it handles any other event. To `work`, the delay looks like a late wake-up.
+        """
+        outcome = None
+        while True:
+            began = trio.current_time()
+            try:
+                request = work.send(outcome)
+            except StopIteration as end:
+                return cast("T", end.value)
+            finally:
+                self._task_seconds += trio.current_time() - began
+                outcome = None  # it may refer to an exception, and so to this frame
+            outcome = yield request
+            calls = 1
+            while self._task_seconds > SECONDS and calls < _CALLS_PER_TURN and not self._is_closed:
+                calls *= 4  # in the end, it pays for a whole turn
+                yield from self._delay(_TaskTurn(owner, calls)).__await__()
+
+    async def _delay(self, step: _TaskTurn) -> None:
+        if not self._has_delayed:
+            self._has_delayed = True
+            self._scheduler.in_task(self._end_delays_on_exit)
+        self.wait_turn(step)
+        with trio.CancelScope(shield=True):
+            await step.may_begin.wait()
+
+    async def _end_delays_on_exit(self) -> None:
+        """A scheduler that has failed gives no more turns, but all tasks must exit."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._is_closed = True
+            while self._waiting:
+                if isinstance(step := self._waiting.next(), _TaskTurn):
+                    step.take_turn()
+
     def check_regularly(self, source: Source) -> None:
         """Call `source.check` every second until it returns False."""
         if not self._checked:
@@ -104,7 +158,8 @@ class Poller:
         self._checked.add(source)
 
     def _give_turns(self) -> None:
-        while self._waiting and self._left > 0:
+        self._task_seconds = 0.0
+        while self._waiting and self._left > 0 and not self.time.is_over:
             self._left -= self._waiting.next().take_turn() or 1
         self._gives_turns = bool(self._waiting)
         if self._waiting:
@@ -113,7 +168,7 @@ class Poller:
             self._left = _CALLS_PER_TURN
 
     def _give_more_turns(self) -> None:
-        self._left = _CALLS_PER_TURN
+        self._left, self.time = _CALLS_PER_TURN, TimeSlice()
         self._give_turns()
 
     def _check_later(self) -> None:

@@ -13,13 +13,18 @@ from operator import itemgetter
 from typing import Any, Generic, Protocol, TypeVar
 
 from raftd.api.kv.revisions import Change, Encode, changes_of
+from raftd.scheduler.time_slice import TimeSlice
 from raftd.state_machine.kv import intervals
 from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
 from raftd.state_machine.kv.queries import Followed, Scope
 
 MAX_PASSED_BYTES = 512 << 10
-"""The most bytes of changes to encode in one turn of the event loop. Any remaining watchers are
-only woken, and read the changes themselves."""
+MAX_SENDS = 4096
+MAX_SECONDS = 0.04
+"""The limits for one turn of the event loop: the bytes to encode, the revisions times their
+watchers, and the time. Any remaining watchers are only woken, and read the changes themselves."""
+_BYTES_OF_SEND = 4 << 10
+"""Copying this many bytes to a watcher counts as one more send."""
 
 Watched = tuple[bytes, bool]
 """A key, and whether it is a prefix."""
@@ -70,18 +75,20 @@ class Audience(Generic[W]):
         events = found.events
         order = sorted(range(len(events)), key=lambda place: events[place].key)
         sizes = [0, *accumulate(size_of(events[place]) for place in order)]
-        left = MAX_PASSED_BYTES
+        left, sends, time = MAX_PASSED_BYTES, MAX_SENDS, TimeSlice(MAX_SECONDS)
         groups = [*self._groups([events[place].key for place in order])]
         for scope, watches, runs in groups:
             size = sum(sizes[end] - sizes[start] for start, end in runs)
             is_incomplete = scope is not None and scope.previous and not found.has_previous
-            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES):
+            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES) or time.is_over:
                 for watch in watches:
                     watch.pass_on(events[0].revision, found.last, None)
                 continue
             left -= size
             places = sorted(place for start, end in runs for place in order[start:end])
-            _send(changes_of(events[place] for place in places), watches)
+            changes = changes_of(events[place] for place in places)
+            cost = len(changes) + size // _BYTES_OF_SEND
+            sends -= cost * _send(changes, watches, sends // cost, time)
         return bool(groups)
 
     def _groups(
@@ -111,10 +118,16 @@ class Audience(Generic[W]):
         return found
 
 
-def _send(changes: list[Change], watches: Iterable[Watcher]) -> None:
-    first, last = changes[0].revision, changes[-1].revision
+def _send(changes: list[Change], watches: Iterable[Watcher], most: int, time: TimeSlice) -> int:
+    """Offer the changes to at most `most` watchers, and return to how many. Wake the others."""
+    first, last, sent = changes[0].revision, changes[-1].revision, 0
     encoded: dict[Encode, list[Any]] = {}
     for watch in watches:
+        if sent == most or time.is_over:
+            watch.pass_on(first, last, None)
+            continue
         if watch.encode not in encoded:
             encoded[watch.encode] = [*map(watch.encode, changes)]
         watch.pass_on(first, last, encoded[watch.encode])
+        sent += 1
+    return sent

@@ -47,6 +47,8 @@ PROGRESS_INTERVAL = 5.0
 """Seconds without changes after which a watcher gets a progress notification."""
 PAUSE = 0.001
 """Seconds for which changes are batched if there are many changes or many watched keys."""
+UNWATCHED_PAUSE = 0.01
+"""The same after changes that nobody watched, while each read needs a thread."""
 FEW_WATCHED = 256
 FEW_EVENTS = 1000
 """More events are encoded in a thread, so that a large revision does not block the event loop."""
@@ -69,7 +71,8 @@ class Watches:
         self.reporting: dict[Watch, None] = {}
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()
-        self._pages: dict[tuple[Following, Encode], Future[Page]] = {}
+        self._pages: dict[tuple[Following, Encode], tuple[Future[Page], list[Signal]]] = {}
+        """The pages that are being read, each with the watchers that wait for it."""
         self._encoding = trio.Lock()
         """Allows only one thread at a time to encode events."""
         self._is_looking = False
@@ -123,15 +126,19 @@ class Watches:
                 async with self._encoding:
                     return await self._node.core.scheduler.in_thread(encoded, found)
             finally:
-                del self._pages[query, encode]
+                for each in self._pages.pop((query, encode))[1]:
+                    each.set()
 
         def encoded(found: Followed) -> Page:
             return found.last, [self._revisions.encoded(each, encode) for each in changes_in(found)]
 
         if (query, encode) not in self._pages:
             scheduler = self._node.core.scheduler
-            self._pages[query, encode] = scheduler.in_task(make, failures=(Exception,))
-        return await self._pages[query, encode]
+            self._pages[query, encode] = scheduler.in_task(make, failures=(Exception,)), []
+        page, waiting = self._pages[query, encode]
+        waiting.append(is_read := Signal(self.crowd))
+        await is_read.wait()
+        return await page
 
     def check_position(self, revision: int) -> None:
         """Raise Trimmed if the revision belongs to an earlier cluster from whose data this one was
@@ -177,11 +184,12 @@ class Watches:
             watch.wake()
 
     async def _pass_on_few(self) -> bool:
-        """Deliver new changes without using a thread. Returns False if there are too many."""
+        """Deliver new changes with one quick read. Returns False if there are too many."""
         found: Followed = await self.read(Latest(self.seen))
         if found.last <= self.seen:
             return False
-        self._pass_on(found)
+        if not self._pass_on(found) and self._node.applier.has_sessions:
+            await trio.sleep(UNWATCHED_PAUSE)
         return True
 
     async def _pass_on_many(self) -> None:
@@ -200,13 +208,15 @@ class Watches:
                 return await self.read(Following(b"", True, self.seen, None, MAX_PASSED_BYTES))
         return await self.read(Following(b"", True, self.seen))
 
-    def _pass_on(self, found: Followed) -> None:
-        """Deliver changes. This must not await: a waiting watcher has everything up to `seen`."""
+    def _pass_on(self, found: Followed) -> bool:
+        """Deliver changes, and return whether anybody watches them. This must not await: a waiting
+        watcher has everything up to `seen`."""
         self.seen = found.last
         if found.rest is not None:
             found = msgspec.structs.replace(found, events=(*found.events, *found.rest.drain()))
-        if self._watches.pass_on(found):
+        if is_watched := self._watches.pass_on(found):
             self._node.hurry()
+        return is_watched
 
 
 class Watch:

@@ -15,10 +15,12 @@ leases, and raftd.node.requests.leases for all others. renewer.py sends the keep
 from __future__ import annotations
 
 import math
+import os
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from typing import TypeVar
 
 import trio
 
@@ -39,6 +41,7 @@ from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, SessionGrant
 from raftd.state_machine.kv.queries import Lease
 
+T = TypeVar("T")
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
 FILE_INTERVAL = 0.1
@@ -66,6 +69,8 @@ class Leases:
         self._finder = LeaseFinder(node, store)
         self._renewer = renewer.SessionRenewer(node, boot_clock)
         self.files = files or SessionFiles(None)
+        self.files.close = lambda each: node.core.scheduler.in_thread(os.close, each)
+        self._files_lock = trio.Lock()
         self._is_stopping = False
 
     @property
@@ -130,7 +135,7 @@ class Leases:
     ) -> LeaseValidity:
         """Renew a lease through the voters or the leader. Raises LeaseLost, CallFailed."""
         if lease.direct:
-            send = partial(self._node.renewals.renew, [lease.id], grace=grace)
+            send = partial(self._node.leases.renew_direct, [lease.id], grace=grace)
             renewal = Renewal(self._node.core, send, self._renewer.boot_clock, tick(lease.ttl_ms))
             sent, answer = await renewal.run(deadline)
             sent += GRACE if grace else 0
@@ -162,6 +167,7 @@ class Leases:
             [*ttls_ms],
             client=caller.client,
             entry_revision=caller.entry_revision,
+            has_long=max(ttls_ms.values()) > LONG_TTL_MS,
         )
         shortest = tick(min(ttls_ms.values()))
         renewal = Renewal(self._node.core, send, self._renewer.boot_clock, shortest)
@@ -264,17 +270,22 @@ class Leases:
         """Revoke the lease in the background. If that fails, the lease expires."""
         self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
 
+    async def _on_disk(self, function: Callable[..., T], *args: object) -> T:
+        """Access the session files. A disk that hangs occupies only one thread."""
+        async with self._files_lock:
+            return await self._node.core.scheduler.in_thread(function, *args)
+
     async def _make_file(self, lease: int) -> None:
         try:
-            await self._node.core.scheduler.in_thread(self.files.make, lease)
+            await self._on_disk(self.files.make, lease)
         except OSError as error:
-            await self._node.core.scheduler.in_thread(self.files.remove, lease)
+            await self._on_disk(self.files.remove, lease)
             raise Refused(f"cannot create the session file: {error.strerror}") from error
 
-    def resume_locked(self) -> None:
+    async def resume_locked(self) -> None:
         """Resume the sessions whose files an earlier daemon process has left locked. Until its
         lease has been read, each session is renewed through the leader, which is always safe."""
-        for lease in self.files.find():
+        for lease in await self._on_disk(self.files.find):
             session = self._renewer.begin(LeaseValidity(lease, self.least_ttl_ms, 0))
             session.wants_lock = True
             self._node.core.scheduler.in_task(self._read_times, session)
@@ -291,16 +302,17 @@ class Leases:
     async def _keep_while_file_locked(self, session: Session, caller: Caller) -> None:
         """Keep the session of a disconnected client alive while any process has its file locked."""
         while (current := self._renewer.sessions.get(session.id)) is session:
+            is_locked = await self._on_disk(self.files.is_locked, session.id)
             if self._is_stopping:
                 return  # the next daemon process continues
-            if not self.files.is_locked(session.id):
+            if not is_locked and self._renewer.sessions.get(session.id) is session:
                 del self._renewer.sessions[session.id]
                 self._give_back(session.held, caller)
                 break
             await trio.sleep(FILE_INTERVAL)
         if current not in {None, session}:
             return  # a new connection has resumed it
-        await self._node.core.scheduler.in_thread(self.files.remove, session.id)
+        await self._on_disk(self.files.remove, session.id)
 
     async def _resume(self, lease: int, caller: Caller, timeout: float) -> LeaseValidity:
         """Check that the session can be resumed, and renew its lease to learn the time left."""

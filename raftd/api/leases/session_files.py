@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -21,7 +21,7 @@ _MODE = 0o700
 
 
 class SessionFiles:
-    """The session files of one node. `make`, `find` and `remove` can block on the disk."""
+    """The session files of one node. Only `in` and `descriptors` never wait for a disk."""
 
     def __init__(self, directory: Path | None) -> None:
         """Without a directory, there are no files."""
@@ -30,6 +30,8 @@ class SessionFiles:
         """The daemon's own descriptor for the file of each lease."""
         self._for_client: dict[int, list[int]] = {}
         """The two descriptors for each lease that have not been sent to its client yet."""
+        self.close: Callable[[int], object] = os.close
+        """Closes those descriptors. A running node leaves that to a thread."""
 
     def __contains__(self, lease: int) -> bool:
         return lease in self._open
@@ -69,10 +71,11 @@ class SessionFiles:
             yield found
         finally:
             for each in found:
-                os.close(each)
+                self.close(each)
 
     def is_locked(self, lease: int) -> bool:
-        descriptor = self._open[lease]
+        if (descriptor := self._open.get(lease)) is None:
+            return False
         try:
             fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -78,7 +78,7 @@ class History:
             else:
                 await stack.enter_async_context(self._replaying)
                 reader = await self._replayed(at)
-            stack.callback(reader.close)
+            stack.push_async_callback(self._in_thread, reader.close)
             yield SavedState(self._info(reader.metadata), reader, self._scheduler)
 
     async def _newest(self) -> SnapshotReader:

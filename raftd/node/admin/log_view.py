@@ -33,6 +33,7 @@ class LogView:
         self._state = core.state
         self._applier = applier
         self.progressed = core.progressed
+        self._threads = trio.Semaphore(2)
 
     def info(self) -> LogInfo:
         state = self._state
@@ -86,9 +87,10 @@ class LogView:
         entries = self._state.log.slice(first, READ_BYTES)
         if entries is None:
             last = min(first + count - 1, self._state.persisted_index)
-            return await self._core.scheduler.in_thread(
-                self._core.disk.read, first, last, READ_BYTES
-            )
+            async with self._threads:
+                return await self._core.scheduler.in_thread(
+                    self._core.disk.read, first, last, READ_BYTES
+                )
         return list(entries[:count])
 
     def state(self, index: int) -> str:

@@ -164,7 +164,7 @@ class Reseeding:
             raise Refused(f"cannot take a snapshot: {error}") from error
         reader = await self._in_thread(self._disk.open_snapshot)
         if self._reader is not None:
-            self._reader.close()
+            self._in_thread(self._reader.close)
         self._reader = reader
         log.info("sending the state to a member that is reseeding")
 
@@ -180,7 +180,7 @@ class Reseeding:
         data = await self._in_thread(reader.read, request.offset, min(request.size, limit))
         if request.offset + len(data) >= found.size and reader is self._reader:
             self._reader = None
-            reader.close()
+            self._in_thread(reader.close)
         return FetchResponse(
             found.last_included_index,
             found.last_included_term,

@@ -2,14 +2,14 @@
 
 `Applier.on_applied` reports the results. Short batches are applied in the event loop, because
 starting a thread would take longer. Others, and commands that turn out to be slow, are applied in
-a thread.
+a thread. While direct leases exist, a thread applies everything: see `Applier.has_sessions`.
 """
 
 from __future__ import annotations
 
 import heapq
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from errno import EIO
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine import features, formats
 from raftd.state_machine.pace import Pace
 from raftd.state_machine.replay import apply_entries
-from raftd.state_machine.state_hash import Diverged, context_of
+from raftd.state_machine.state_hash import Diverged, context_of, marks_tables
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DirectoryMismatch, DiskFull, NotInLog, StorageFailed
 from raftd.wire import record
@@ -61,53 +61,101 @@ class Applier:
         """The number of attempts to restore a snapshot, including unfinished ones."""
         self._works = False
         """Whether a task is applying entries."""
+        self._is_in_thread = False
+        """Whether a thread is applying a short batch."""
         self._from_disk: list[Entry] = []
         """The committed entries last read from disk. Applying them can take many steps."""
         self._snapshot_index = 0
         """The index of a snapshot that is replacing the state. Nothing is applied until it has."""
         self.on_applied: list[Callable[[Sequence[Entry], Sequence[bytes]], None]] = []
         """Called with entries that were applied, and with their results."""
-        self.on_skipped: list[Callable[[], None]] = []
-        """Called when a snapshot has replaced entries that were not applied here."""
+        self.on_skipped: list[Callable[[Mapping[bytes, bytes]], None]] = []
+        """Called when a snapshot has replaced entries that were not applied here, with the results
+        of this node's commands."""
         self._readers: list[tuple[int, int, Future[None]]] = []
         """A heap of (index, sequence number, future) for the callers of `when_applied`."""
         self._reader_count = 0
         self._flushes = False
-        self.has_sessions = False
-        """Whether there are direct leases. A write in the event loop would then interrupt their
-        renewals if the disk began to hang at that moment, so a thread does each flush."""
+        self.no_sessions_at = 0
+        """The index at which the `Voter` last found no direct lease, or -1 while there is one."""
+        self._loaded_index = 0
+        """The index of the state as it was opened or restored, if it can have direct leases."""
+        self._note_loaded_state()
         self._tell_level()
 
     def advance(self, commit_index: int) -> None:
         """Apply the entries up to `commit_index`, which are committed and saved on this node."""
         if commit_index > self._target:
             self._target = commit_index
-            if not self._apply_at_once():
-                self._work()
+            self._proceed()
+
+    @property
+    def has_sessions(self) -> bool:
+        """Whether direct leases exist, or may exist. The event loop must then stay out of SQLite
+        and all files: any access can hang, and would interrupt the renewals."""
+        known = self.no_sessions_at
+        return known < self._loaded_index or known < self._machine.last_session_index
+
+    def _note_loaded_state(self) -> None:
+        if context_of(self._machine).level >= features.RELEASE_0_4:
+            self._loaded_index = self.applied_index
 
     @property
     def may_use_machine(self) -> bool:
         """Whether the state machine can be used in the event loop now, without blocking it."""
-        return not self._core.machine_lock.locked() and self._is_quick and not self._is_replaced
+        return self._is_free and not self.has_sessions
+
+    @property
+    def _is_free(self) -> bool:
+        return self._core.machine_lock.value > 0 and self._is_quick and not self._is_replaced
 
     @property
     def _is_quick(self) -> bool:
         return self._health.state_problem is None and self._health.is_quick
 
+    # ---- short batches, without a task
+
+    def _proceed(self) -> None:
+        if not self._is_in_thread and not self._apply_at_once():
+            self._work()
+
     def _apply_at_once(self) -> bool:
-        """Apply all pending entries in the event loop, if that is cheap. Returns whether it did."""
+        """Apply all pending entries, or pass them to a thread, if they are few and ordinary.
+        Returns False if the task has to continue."""
         count = self._target - self.applied_index
-        if count > MAX_IN_PLACE or self._health.wrong_state or not self.may_use_machine:
+        if count > MAX_IN_PLACE or self._health.wrong_state or not self._is_free:
             return False
         entries = self._log.slice(self.applied_index + 1, BATCH_BYTES)
-        if entries is None or len(entries) < count or entries[0].type is _FEATURES:
+        if entries is None or len(entries) < count:
             return False
-        try:
-            results = self._pace.apply(entries[:count])
-        except (OSError, Diverged, features.NotSupported):
-            return False  # the task retries, and handles the error
+        if entries[0].type is _FEATURES or marks_tables(entries[0]):
+            return False
+        if self.has_sessions:
+            self._core.machine_lock.acquire_nowait()
+            self._is_in_thread = True
+            work = self._in_thread(self._try_to_apply, entries[:count])
+            work.when_done(partial(self._applied_in_thread, entries))
+            return True
+        results = self._try_to_apply(entries[:count])
         self._applied(entries[: len(results)], results)
         return len(results) == count
+
+    def _try_to_apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        try:
+            return self._pace.apply(entries)
+        except (OSError, Diverged, features.NotSupported):
+            return []  # the task retries, and handles the error
+
+    def _applied_in_thread(self, entries: Sequence[Entry], work: Future[list[bytes]]) -> None:
+        results = work.result()
+        self._applied(entries[: len(results)], results)
+        self._is_in_thread = False
+        self._core.machine_lock.release()
+        self._raft.changed()
+        if not results:
+            self._work()
+        elif self.applied_index < self._target:
+            self._proceed()
 
     def when_applied(self, index: int) -> Future[None]:
         """Return a future that resolves when the entry `index` has been applied."""
@@ -140,11 +188,8 @@ class Applier:
             try:
                 await self._in_thread(restoring.restore, self._machine, path, index)
             finally:
-                self.applied_index = self._machine.last_applied
                 # Now, because the next step may fail, and a second attempt would skip nothing.
-                if self.applied_index > before:
-                    for call in self.on_skipped:
-                        call()
+                await self._adopt_state(before)
             if self._machine.context:
                 await self._in_thread(self._core.disk.raise_format)
             self._target = max(self._target, self.applied_index)
@@ -153,6 +198,17 @@ class Applier:
         self._answer_readers()
         self._raft.changed()
         self._work()
+
+    async def _adopt_state(self, before: int) -> None:
+        """Continue with the state that `restore` has left. `before` was the applied index."""
+        results = None
+        if self._machine.last_applied > before:
+            results = await self._in_thread(self._machine.answers, self._core.state.name)
+        self.applied_index = self._machine.last_applied
+        self._note_loaded_state()
+        if results is not None:
+            for call in self.on_skipped:
+                call(results)
 
     # ---- batches that take longer
 
@@ -192,6 +248,8 @@ class Applier:
             return
         self._applied(entries[: len(results)], results)
         self._raft.changed()
+        if results and marks_tables(entries[0]):
+            await self._upkeep.start_hashing(entries[0].index)
 
     async def _read(self) -> list[Entry]:
         first = self.applied_index + 1
@@ -243,6 +301,8 @@ class Applier:
         if entries[0].index == self._pace.slow_index:
             return await self._in_thread(apply_entries, self._machine, entries[:1])
         if len(entries) <= MAX_IN_PLACE and self._is_quick:
+            if self.has_sessions:
+                return await self._in_thread(self._pace.apply, entries)
             return self._pace.apply(entries)
         return await self._in_thread(apply_entries, self._machine, entries)
 
@@ -275,7 +335,6 @@ class Applier:
         if not entries:
             return  # they took too long, and are tried again
         self.applied_index = entries[-1].index
-        self._upkeep.applied(entries)
         for call in self.on_applied:
             call(entries, results)
         if self._readers:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from errno import ECANCELED
 
 import msgspec
@@ -11,7 +11,6 @@ import trio
 
 from raftd.node.applying.restoring import TRANSIENT_ERRORS
 from raftd.node.core import Core
-from raftd.raft.log import Entry
 from raftd.state_machine import state_hash
 from raftd.state_machine.state_machine import StateLost
 
@@ -58,13 +57,11 @@ class Upkeep:
         async with self._core.machine_lock:
             await self._in_thread(self._machine.checkpoint, True)
 
-    def applied(self, entries: Sequence[Entry]) -> None:
-        """Start hashing the tables if the first of these entries requests it. This must be called
-        before any further entry is applied."""
-        if not state_hash.marks_tables(entries[0]):
-            return
+    async def start_hashing(self, index: int) -> None:
+        """Start hashing the tables as they are now, after the entry `index`. The caller holds the
+        state machine's lock."""
         try:
-            self._hash = entries[0].index, self._machine.hash_later()
+            self._hash = index, await self._in_thread(self._machine.hash_later)
         except StateLost:
             raise
         except OSError as error:  # usually too many open files: the others compare without this one

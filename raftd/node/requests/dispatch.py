@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
+from raftd.errors import Busy
 from raftd.node.admin.degradation import Degradation
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.members import Members
@@ -30,6 +32,10 @@ from raftd.wire.client_messages import (
     TransferRequest,
 )
 
+MAX_WAITING = 256
+"""The most requests that may wait here for a commit, a majority or a disk. Each occupies a receiver
+of the transport, which has more than that."""
+
 
 class Dispatcher:
     def __init__(
@@ -55,10 +61,26 @@ class Dispatcher:
         self._members = members
         self._reseeding = reseeding
         self._events = events
+        self._waiting = 0
 
-    def answer(self, sender: str, message: ClientMessage) -> Future[Any]:  # noqa: C901
+    def answer(self, sender: str, message: ClientMessage) -> Future[Any]:
         """Return the response, or `None` if the message is not a request. A failure is meant for
         the sender."""
+        if _is_always_admitted(message):
+            return self._dispatch(sender, message)
+        if self._waiting >= MAX_WAITING:
+            return Future.failed(Busy("too many requests from other nodes; try again later"))
+        response: Future[Any] = Future()
+        handled = self._dispatch(sender, message)
+        self._waiting += 1
+        handled.when_done(partial(self._ended, response))
+        return response
+
+    def _ended(self, response: Future[Any], handled: Future[Any]) -> None:
+        self._waiting -= 1
+        response.follow(handled)
+
+    def _dispatch(self, sender: str, message: ClientMessage) -> Future[Any]:  # noqa: C901
         future: Future[Any]
         match message:
             case ForwardRequest():
@@ -89,3 +111,11 @@ class Dispatcher:
         if request.is_slow:
             self._degradation.suspect(sender)
         return self._events.handle() if request.events else self._status.handle_report(request)
+
+
+def _is_always_admitted(message: ClientMessage) -> bool:
+    """Return whether the request never waits, or its sender has only a few of its kind in flight,
+    whatever its clients do."""
+    if isinstance(message, ReportRequest):
+        return not message.vitals
+    return isinstance(message, (ForwardRequest, ReadIndexRequest, SessionsRequest))

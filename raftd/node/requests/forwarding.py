@@ -95,7 +95,7 @@ class Forwarding:
         self._open: list[_Batch] = []
         """The batches that are not applied yet."""
         applier.on_applied.append(self._applied)
-        applier.on_skipped.append(self._give_up)
+        applier.on_skipped.append(lambda _: self._give_up())
 
     def handle(self, name: str, request: ForwardRequest) -> Answer:
         """Append a forwarded batch. Fails with NoQuorum, Busy or Refused if this request has no

@@ -24,6 +24,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -34,6 +35,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.asking import at_known_leader, at_leader, attempt
+from raftd.node.requests.keep_alives import KeepAlives
 from raftd.node.requests.lease_times import LeaseTimes, is_long
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -82,18 +84,43 @@ class Leases:
         self._writes = writes
         self._peers = peers
         self._renewals = renewals
+        self._keep_alives = KeepAlives(core.scheduler)
         self._times: LeaseTimes | None = None
         """`None` unless this node is the leader."""
 
     def keep_alive(
-        self, ids: Iterable[int], timeout: float, client: str = "", entry_revision: int = 0
+        self,
+        ids: Iterable[int],
+        timeout: float,
+        client: str = "",
+        entry_revision: int = 0,
+        *,
+        has_long: bool = False,
     ) -> Future[KeepAliveResponse]:
         """Tell the leader that these leases are still needed. If this fails, nobody may rely on
         them for longer than before. It fails with Refused if the entry of the remote `client` no
-        longer has `entry_revision`."""
+        longer has `entry_revision`.
+
+        A request that `has_long` leases waits for a commit, so others never queue behind it. Nor do
+        they queue behind the requests to an earlier leader."""
+        key = self._state.current_term, client, entry_revision, has_long
+        send = partial(self._send_keep_alive, client, entry_revision)
+        return self._keep_alives.add(key, send, tuple(ids), timeout)
+
+    def renew_direct(
+        self, ids: Iterable[int], timeout: float, *, grace: bool = False
+    ) -> Future[KeepAliveResponse]:
+        """Renew direct leases at a client's request. These renewals are merged, so that a flood of
+        them cannot delay the regular renewals of sessions."""
+        send = partial(self._renewals.renew, grace=grace)
+        return self._keep_alives.add(grace, send, tuple(ids), timeout)
+
+    def _send_keep_alive(
+        self, client: str, entry_revision: int, ids: tuple[int, ...], timeout: float
+    ) -> Future[KeepAliveResponse]:
         witness = self._core.raft.witness()
         timeout_ms = int(timeout * 1000)
-        request = KeepAliveRequest(tuple(ids), timeout_ms, witness.term, witness.saved_index)
+        request = KeepAliveRequest(ids, timeout_ms, witness.term, witness.saved_index)
         if self._checks_clients:
             request = replace(request, client=client, entry_revision=entry_revision)
         return at_known_leader(

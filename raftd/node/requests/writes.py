@@ -18,7 +18,7 @@ in which they were proposed here.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import count
 
 import trio
@@ -230,17 +230,9 @@ class Writes:
         elif self._queue:
             self._scheduler.soon(self._carry)
 
-    def _skipped(self) -> None:
+    def _skipped(self, results: Mapping[bytes, bytes]) -> None:
         """Resolve pending writes from a snapshot that has replaced their unapplied entries."""
         if not self._sent:
-            return
-        try:
-            results = self._machine.answers(self._state.name)
-        except OSError as error:
-            self._fail_sent(
-                OutcomeUnknown(f"this node cannot read its state and is exiting: {error}")
-            )
-            self._scheduler.fail(error)
             return
         for each in [each for each in self._sent if each in results]:
             self._sent.pop(each).set(results[each])
@@ -257,10 +249,6 @@ class Writes:
         self._sent = {}
         self._batches.forget()
         self._scheduler.soon(self._carry)
-
-    def _fail_sent(self, error: Exception) -> None:
-        sent, self._sent = self._sent, {}
-        _fail_all(sent, error)
 
 
 def _fail_all(writes: Batch, error: Exception) -> None:

@@ -67,6 +67,7 @@ class Voter:
         """The voters after that entry."""
         self._has_started = False
         """Whether the copy is as new as a linearizable read made after this node's start."""
+        self._pause = trio.CancelScope()
         self.refreshed = trio.lowlevel.ParkingLot()
         self._renewed: dict[int, float] = {}
         """When each lease was last renewed here, plus any grace period. It never decreases."""
@@ -113,6 +114,7 @@ class Voter:
 
     def _renew(self, ids: set[int], time: float) -> None:
         for id_ in ids:
+            self._applier.no_sessions_at = -1  # even if this node has yet to apply the grant
             self._renewed[id_] = max(self._renewed.get(id_, time), time)
             if id_ in self._heard:
                 self._heard[id_] = max(self._heard[id_], time)
@@ -182,11 +184,26 @@ class Voter:
 
     async def _follow(self) -> None:
         least, most = REFRESH_INTERVALS
+        self._applier.on_applied.append(self._end_pause)
+        self._applier.on_skipped.append(self._end_pause)
         while True:
+            if not self._may_have_changed:
+                with trio.move_on_after(most) as self._pause:
+                    await trio.sleep_forever()
             await self._applier.when_applied(self._index + 1)
             with suppress(CallFailed):
                 await self.refresh()
             await trio.sleep(min(most, max(least, len(self.leases) / READ_A_SECOND)))
+
+    @property
+    def _may_have_changed(self) -> bool:
+        """Whether the leases or the voters may differ from the copy. Frequent reads of an empty
+        list would add about 8 % to the CPU time of a single client's puts."""
+        return self._applier.has_sessions or self._state.configurations[-1][0] > self._index
+
+    def _end_pause(self, *_: object) -> None:
+        if self._may_have_changed:
+            self._pause.cancel()
 
     async def refresh(self, *, stale: bool = True) -> bool:
         """Read the leases from this node's state. Return whether the copy is now at least as new as
@@ -203,8 +220,8 @@ class Voter:
         known, before, index = self._state.configurations, self._index, found.applied_index
         self._index = index
         self.leases = {lease.id: lease for lease in found.leases}
-        self._applier.has_sessions = bool(self.leases)
         ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
+        self._applier.no_sessions_at = -1 if ids else index
         self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
         self._heard = {id_: time for id_, time in self._heard.items() if id_ in ids}

@@ -48,6 +48,7 @@ from raftd.state_machine.kv.commands import (
     Refused,
     Result,
     Select,
+    SessionGrant,
     Transaction,
     Trim,
     Txn,
@@ -88,6 +89,7 @@ class KeyValueTables:
 
     def __init__(self) -> None:
         self._changes = Changes()
+        self.last_session_index = 0
 
     def apply(self, cursor: sqlite3.Cursor, entry: Committed) -> bytes:
         """Execute the command, and return an encoded `Result`."""
@@ -217,6 +219,8 @@ class KeyValueTables:
             case Txn():
                 return transactions.run(cursor, entry, command, self._changes)
             case _:
+                if isinstance(command, SessionGrant):
+                    self.last_session_index = entry.index
                 return leases.apply(cursor, entry, command)
         return Changed(entry.index, done)
 

@@ -70,6 +70,7 @@ class Method:
         self.name = f"{interface.name}.{method.name}"
         self.handler = handler
         self.needs_task = inspect.iscoroutinefunction(handler)
+        self.is_session = method.name == "Session"
         self._interface = interface
         self._is_transaction = self.name == f"{protocol.KV}.Txn"
         self._types = dict(method.parameter_types)

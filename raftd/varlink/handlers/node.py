@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import trio
+
 from raftd import __version__
 from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, STATUS_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
@@ -45,8 +47,8 @@ class NodeCalls(MembersAndClients):
             raise CallError(f"{INTERFACE}.NoSuchMember", {"name": name or ""}) from None
         return {"leader": leader}
 
-    def reload(self, call: Call) -> Reply:
-        self._cluster.reload(caller=call.caller)
+    async def reload(self, call: Call) -> Reply:
+        await self._cluster.reload(caller=call.caller)
         return {}
 
     def get_log_info(self, call: Call) -> Reply:
@@ -85,6 +87,7 @@ class NodeCalls(MembersAndClients):
                 break
             entries += page
             first = page[-1].index + 1
+            await trio.lowlevel.checkpoint()
         return entries
 
     async def _follow(self, call: Call, first: int | None, count: int) -> Reply:

@@ -187,7 +187,7 @@ async def test_a_locked_session_file_keeps_a_short_lease_through_a_restart(tmp_p
         files = SessionFiles(tmp_path)
         (tmp_path / f"{one.id:x}").touch()
         files.is_locked = lambda _: True
-        Leases(host.node, Store(host.node), now, files).resume_locked()
+        await Leases(host.node, Store(host.node), now, files).resume_locked()
         await trio.sleep(4)
         assert await exists(host, one.id)
         files.remove(one.id)

@@ -214,6 +214,7 @@ async def locked_session(leases: Leases) -> tuple[int, int]:
         with leases.files.descriptors(session.id) as (first, _):
             inherited = os.dup(first)
             fcntl.flock(first, fcntl.LOCK_EX)
+        await trio.sleep(0.01)  # a thread closes the node's descriptors
     return session.id, inherited
 
 
@@ -242,7 +243,7 @@ async def test_a_daemon_that_was_restarted_keeps_locked_sessions_alive(
         os.close(other)
         await cluster.start("n1")
         host = cluster["n1"]
-        with_files(host).resume_locked()
+        await with_files(host).resume_locked()
         await trio.sleep(SESSION_TTL_MS / 1000 * 2)
         assert await exists(host, lease)
         assert not await exists(host, free)

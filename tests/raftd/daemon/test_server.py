@@ -42,7 +42,7 @@ def run(config: Config, monkeypatch: pytest.MonkeyPatch) -> Callable[[Life], int
     monkeypatch.setattr(process, "settle_memory", lambda: None)
 
     def run(life: Life) -> int:
-        def instead(_: object, __: Config, disk: Disk, store: SqliteState, *___: object) -> None:
+        def instead(_: object, __: Config, disk: Disk, store: SqliteState, *___, clock) -> None:
             life(disk, store)
 
         monkeypatch.setattr(trio, "run", instead)
@@ -144,7 +144,7 @@ def test_the_limit_of_open_files_also_limits_connections(
     monkeypatch.setattr(process, "settle_memory", lambda: None)
     monkeypatch.setattr(resource, "getrlimit", lambda _: (100, hard))
     monkeypatch.setattr(resource, "setrlimit", lambda *_: None)
-    monkeypatch.setattr(trio, "run", lambda _, config, *__: seen.append(config))
+    monkeypatch.setattr(trio, "run", lambda _, config, *__, clock: seen.append(config))
     assert daemon.run(config) == ExitStatus.OK
     assert seen[0].limits.connections == connections
     said = [record for record in caplog.records if record.levelno >= logging.WARNING]

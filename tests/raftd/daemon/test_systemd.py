@@ -26,8 +26,8 @@ def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.
 
 
 @pytest.fixture
-def manager(systemd: socket.socket) -> Iterator[ServiceManager]:
-    with closing(ServiceManager()) as manager:
+async def manager(systemd, scheduler):
+    with closing(ServiceManager(scheduler)) as manager:
         yield manager
 
 
@@ -89,21 +89,23 @@ async def test_the_status_line_is_sent_when_it_changes(
         nursery.cancel_scope.cancel()
 
 
-async def test_without_systemd_the_status_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_without_systemd_the_status_is_not_computed(
+    scheduler, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    with closing(ServiceManager()) as manager:
+    with closing(ServiceManager(scheduler)) as manager:
         await manager.tell_status(lambda: pytest.fail("nobody reads it"))
 
 
 @pytest.mark.system
-def test_stopping_asks_for_more_time(systemd: socket.socket, manager: ServiceManager) -> None:
+async def test_stopping_asks_for_more_time(systemd: socket.socket, manager: ServiceManager) -> None:
     manager.stopping(20.0)
     (message,) = told(systemd)
     assert message.splitlines() == ["STOPPING=1", "STATUS=stopping", "EXTEND_TIMEOUT_USEC=30000000"]
 
 
 @pytest.mark.system
-def test_a_reload_tells_systemd_when_it_began(
+async def test_a_reload_tells_systemd_when_it_began(
     systemd: socket.socket, manager: ServiceManager
 ) -> None:
     manager.reloading()
@@ -164,3 +166,13 @@ PEERS = (PeerReport("node2", 100, 5), PeerReport("node3", 97, 5))
 )
 def test_the_status_line_has_role_term_leader_and_lag(given: NodeReport, line: str) -> None:
     assert status_line(given) == line
+
+
+@pytest.mark.system
+async def test_a_stalled_systemd_gets_the_newest_messages_later(systemd, manager, autojump_clock):
+    for _ in range(2000):
+        manager.reloading()
+        manager.ready()
+    assert len(told(systemd)) < 4000
+    await trio.sleep(1)
+    assert [each.split()[0] for each in told(systemd)] == ["RELOADING=1", "READY=1"]

@@ -26,7 +26,7 @@ def core(scheduler: Scheduler, *, state: Any = None, disk: Any = None, machine: 
         state,
         disk,
         machine,
-        trio.Lock(),
+        trio.Semaphore(1, max_value=1),
         scheduler,
         NodeSettings(Settings()),
         Health(raft, disk, 1, 1.0),

@@ -28,7 +28,7 @@ from tests.raftd.scheduler.virtual import VirtualScheduler
 class Restored:
     """A state machine that has what a snapshot brought. `applied`: the entries, all told."""
 
-    last_applied = 0
+    last_applied = last_session_index = 0
     context = b""
     wants_flush = False
 
@@ -39,6 +39,9 @@ class Restored:
         indexes = [each.index for each in batch]
         self.applied += indexes
         return [b"%d" % index for index in indexes]
+
+    def answers(self, node):
+        return {}
 
     def format_of(self, path: Path) -> int:
         return 1
@@ -56,7 +59,9 @@ async def applying(*, in_place: bool) -> AsyncIterator[tuple[Applier, Restored]]
     machine = Restored()
     async with VirtualScheduler().open() as scheduler:
         disk = SimpleNamespace(raise_format=lambda _: None)
-        given = core(scheduler, state=SimpleNamespace(log=log), disk=disk, machine=machine)
+        given = core(
+            scheduler, state=SimpleNamespace(log=log, name="a"), disk=disk, machine=machine
+        )
         if not in_place:
             given.health.save_began = trio.current_time() - 1
         yield Applier(given, Upkeep(given)), machine
@@ -92,8 +97,8 @@ async def test_others_are_told_if_a_snapshot_replaces_what_was_not_applied(
 ) -> None:
     """They would wait for its results for ever. pitfall 88"""
     async with applying(in_place=True) as (applier, _):
-        calls: list[None] = []
-        applier.on_skipped.append(lambda: calls.append(None))
+        calls = []
+        applier.on_skipped.append(calls.append)
         applier.advance(applied)
         applier.expect_snapshot(5)
         await applier.restore(Path("snapshot"), 5)
@@ -104,7 +109,7 @@ async def test_nothing_is_applied_that_a_snapshot_has_overtaken() -> None:
     """The task that applies waits for its turn while a snapshot replaces the state."""
     async with applying(in_place=True) as (applier, machine), trio.open_nursery() as nursery:
         nursery.start_soon(applier.restore, Path("snapshot"), 5)
-        while not applier._core.machine_lock.locked():
+        while applier._core.machine_lock.value:
             await trio.lowlevel.checkpoint()
         applier.advance(5)
         await trio.testing.wait_all_tasks_blocked(0.01)

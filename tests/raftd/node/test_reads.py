@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from raftd.errors import NoQuorum
 from raftd.node.applying import applier
 from raftd.node.peers.peers import AnyMessage
-from raftd.node.requests import reads
+from raftd.node.requests.queries import MAX_IN_PLACE_BYTES, SLICE_READS
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.state_machine.kv import commands, queries
 from raftd.wire import codec
@@ -113,7 +113,7 @@ async def test_only_so_much_is_read_in_the_event_loop(
         async with trio.open_nursery() as nursery:
             for _ in range(100):
                 nursery.start_soon(host.get, "large")
-        assert in_place == reads.MAX_IN_PLACE_BYTES // 500_000 + 1
+        assert in_place == MAX_IN_PLACE_BYTES // 500_000 + 1
 
 
 class Threads(Weather):
@@ -139,11 +139,11 @@ async def test_reads_that_come_together_take_one_thread(
         host = await cluster.leader()
         await host.put("a", "1")
         async with trio.open_nursery() as nursery:
-            for _ in range(reads.SLICE_READS):
+            for _ in range(SLICE_READS):
                 nursery.start_soon(host.get, "a")
             await trio.sleep(0.005)
             assert threads.most == 1
-            for _ in range(reads.SLICE_READS):
+            for _ in range(SLICE_READS):
                 nursery.start_soon(host.get, "a")
         assert threads.most == 2
 

@@ -384,3 +384,21 @@ async def test_a_context_closed_while_receiving_calls_nobody_back(scheduler: Sch
         with trio.fail_after(20):
             while context._is_receiving:  # noqa: ASYNC110 - nng's own threads
                 await trio.sleep(0.001)
+
+
+async def test_receivers_are_added_while_requests_wait() -> None:
+    waiting, all_arrived = [], trio.Event()
+
+    async def handler(request):
+        if request == b"wait":
+            waiting.append(request)
+            if len(waiting) == 150:
+                all_arrived.set()
+            await all_arrived.wait()
+        return request
+
+    async with transport(handler, receivers=150) as server, caller() as client:
+        client.set_peer("a", server.address)
+        await eventually(lambda: client.call("a", b"hello", 5))
+        calls = [client.call("a", b"wait", 20) for _ in range(150)]
+        assert [await each for each in calls] == waiting

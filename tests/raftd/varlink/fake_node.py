@@ -80,7 +80,11 @@ class FakeState:
 
 def handlers_of(node: FakeNode | Node, reload: Callable[[], None] = lambda: None) -> Handlers:
     """Return the handlers of a real or a fake node."""
-    api = Api(cast("Node", node), reload=reload)
+
+    async def reload_now():
+        reload()
+
+    api = Api(cast("Node", node), reload=reload_now)
     api.endpoints.members = _no_endpoints
 
     async def no_metrics(**how):
