@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-growth bench-failover bench-pacemaker deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
+.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -32,6 +32,7 @@ help:
 	@echo 'make fix     format, and mend what can be mended by itself'
 	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
 	@echo 'make bench   raftd and etcd in turns, with ratios; QUICK=1 for a minute, ONLY=put-100,get-100'
+	@echo 'make bench-stress   short leases under each client load, on bad disks (as root); ONLY=, SECONDS='
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
 	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
 	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie'
@@ -120,6 +121,10 @@ bench: $(VENV)/bench.stamp
 	$(BIN)/python -m tests.bench $(if $(QUICK),--quick) $(call option,ONLY,only) \
 		$(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) $(call option,LIMIT,limit) \
 		$(call option,ENTRIES,entries) $(call option,AGAINST,against) $(call option,DIRECTORY,directory)
+
+bench-stress: $(VENV)/dev.stamp
+	unshare --mount $(BIN)/python -m tests.bench.stress $(call option,ONLY,only) \
+		$(call option,SECONDS,seconds) $(call option,DIRECTORY,directory) $(call option,SOURCE,source)
 
 bench-growth: $(VENV)/raftd.stamp
 	RAFTD_PACKAGE="$${RAFTD_PACKAGE:-$$(ls $(CURDIR)/dist/raftd_*.deb 2>/dev/null)}" \

@@ -27,6 +27,7 @@ from tests.bench.scenarios import (
     Scenario,
 )
 from tests.bench.systems import NODES, Cluster, Raftd
+from tests.support.daemons.holder import Holder
 
 RESTART_KEYS = 100_000
 WHOLE_LOG = {"snapshot_log_bytes": 1 << 34}
@@ -183,6 +184,9 @@ class _Run:
                 cluster = self._make(system, **settings)
             stack.callback(cluster.close)
             cluster.start()
+            if scenarios[0].lease and system != "etcd":
+                for node in cluster.nodes:
+                    stack.callback(Holder(node.socket, node.name).close)
             clusters.append(cluster)
         return clusters
 

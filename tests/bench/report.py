@@ -79,6 +79,7 @@ def _speeds(found: Results) -> Iterator[str]:
     yield f"watched: a put ends when {WATCHERS:,} watchers have seen it."
     yield "watch-1-follower: from the start of a put until a watcher on a follower has it."
     yield "tls: between the nodes; with grpc also from the clients."
+    yield "lease: a lock with a direct lease of 2.4 s is held at each of raftd's nodes."
     yield f"1ms, 10ms: the round trip between the nodes, with TLS and syncs of {SYNC_MS} ms."
     if "etcd" in others:
         yield "etcd's clients share one gRPC connection, its fastest way. apart: each has its own,"

@@ -27,7 +27,8 @@ class Scenario(msgspec.Struct, frozen=True):
     have seen it. `headline`: a quick run has it. `grpc`: raftd is asked at its etcd port, by
     the same generator as etcd. `tls`: between the nodes, and with `grpc` also from the clients.
     `watched_apart`: the watchers are on a follower. `trims`: the history has only small values.
-    `round_trip_ms`: between the nodes, which then also have disks of their own (distance.py)."""
+    `round_trip_ms`: between the nodes, which then also have disks of their own (distance.py).
+    `lease`: a lock with a direct lease of 2.4 s is held at each of raftd's nodes."""
 
     name: str
     operation: str = "put"
@@ -43,10 +44,13 @@ class Scenario(msgspec.Struct, frozen=True):
     watched_apart: bool = False
     trims: bool = False
     round_trip_ms: int = 0
+    lease: bool = False
 
     @property
     def setting(self) -> str:
         """Scenarios with the same setting share their clusters."""
+        if self.lease:
+            return " with leases"
         if self.round_trip_ms:
             return f" TLS, {self.round_trip_ms} ms"
         return " TLS" if self.tls else " gRPC" if self.grpc else ""
@@ -117,6 +121,7 @@ SCENARIOS = (
     Scenario("grpc-put-100-apart", clients=100, grpc=True, apart=True),
     Scenario("grpc-get-100-apart", "get", 100, grpc=True, apart=True),
     Scenario("grpc-put-1-watched", watchers=WATCHERS, grpc=True),
+    *(Scenario(f"lease-{x}-{n}", x, n, lease=True) for x in ("put", "get") for n in (1, 100)),
     Scenario("tls-put-1", tls=True),
     Scenario("tls-put-100", clients=100, tls=True),
     Scenario("tls-get-100", "get", 100, tls=True),

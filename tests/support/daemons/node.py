@@ -43,6 +43,8 @@ class Node:
         self.wrapper: Sequence[str] = ()
         """The beginning of the command for the next starts. It must exec the rest, as in `ip netns
         exec X`."""
+        self.program: Sequence[str] = ("-m", "raftd")
+        """The interpreter's arguments. Another program can observe raftd from within."""
         self.environment: dict[str, str] = {}
         self._process: subprocess.Popen[bytes] | None = None
         self._expected: set[int] = set()
@@ -61,7 +63,7 @@ class Node:
         self._lives += 1
         self._expected = set()
         mercy = _ORPHANS_DIE if shutil.which(_ORPHANS_DIE[0]) else ()
-        command = [*self.wrapper, *mercy, sys.executable, "-m", "raftd", "run"]
+        command = [*self.wrapper, *mercy, sys.executable, *self.program, "run"]
         environment = {
             **{key: value for key, value in os.environ.items() if key != "RAFTD_LOG"},
             "PYTHONPATH": str(REPOSITORY),
