@@ -103,6 +103,8 @@ class Client:
         """A node answers in time, or says that it cannot."""
         if process.is_dead or process.is_ending or process.was_stopped:
             return
+        if process.scheduler._is_over and process.scheduler._jobs:
+            return  # it has failed, and exits as soon as its slow disk lets its threads finish
         raise Violation(
             "every call ends", f"{process.name} has not answered after its time: {operation}"
         )

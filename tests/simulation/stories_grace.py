@@ -51,6 +51,7 @@ async def _with_absent_learner(stage):
 async def learner_that_never_catches_up(stage):
     leader, voter, learner = await _with_absent_learner(stage)
     session = await stage.session(voter, ttl=TTL)
+    await stage.until(lambda: session.id in leader.node.renewals.voter.leases)
     await change(leader, PromoteMember(learner.name))
     await trio.sleep(1)
     stage.world.locks.leases(voter)._renewer.lose(session.id, "its holder has died")

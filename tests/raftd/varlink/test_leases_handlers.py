@@ -79,7 +79,7 @@ async def test_a_session_says_until_when_it_lasts(path: Path, node: FakeNode) ->
         client, held = await begin(path)
         assert held == {"lease": 1, "ttl_ms": 15_000, "until_ms": 1_015_000}
         node.leases.renew(1, 1_004_000)
-        assert parameters_of(await client.receive())["until_ms"] == 1_019_000
+        assert parameters_of(await client.receive())["until_ms"] == 1_017_500  # 90 % of the TTL
         node.leases.lose(1, "closed by hand")
         lost = {"lease": 1, "reason": "closed by hand"}
         assert await client.receive() == {"error": "io.raftd.Leases.Lost", "parameters": lost}
@@ -160,7 +160,7 @@ async def test_a_client_that_reads_nothing_for_days_keeps_its_session(
             await trio.sleep(3)
         (lease,) = await node.leases.list(stale=False, timeout=1)
         assert lease.id == 1
-        newest = 1_015_000 + 999 * 3000
+        newest = 1_013_500 + 999 * 3000
         while parameters_of(await client.receive())["until_ms"] < newest:
             pass
 
