@@ -1,4 +1,4 @@
-"""Prepares the process before the node starts: its user, its memory, and its open files."""
+"""Manages the node's process: its user, its memory, and its open files."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import os
 import pwd
 
 import msgspec
+import trio
 
 from raftd import open_files
 from raftd.config import places
@@ -18,9 +19,12 @@ log = logging.getLogger("raftd.daemon")
 
 RESERVED_FILES = 1024
 """Open files for everything except the clients of the socket: peers, log, state machine."""
-GC_THRESHOLDS = (10_000, 5, 100)
-"""The last number makes full collections rare. With 10,000 sessions, one takes half a second of CPU
-time, during which the node does nothing else."""
+GC_THRESHOLDS = (10_000, 2, 3000)
+"""Python starts a full collection only if `collect_when_quiet` finds no opportunity for long."""
+FULL_COLLECTION_AFTER = 100
+"""The number of partial collections after which a full one is due."""
+FEW_TASKS = 2000
+_GC_CHECK_INTERVAL = 10.0
 _M_ARENA_MAX = -8
 
 
@@ -60,6 +64,18 @@ def settle_memory() -> None:
     gc.set_threshold(*GC_THRESHOLDS)
     # glibc would keep free memory for each thread, although only one of them runs Python at a time.
     ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+
+
+async def collect_when_quiet() -> None:
+    """Run full garbage collections while the node has few calls in progress.
+
+    Python would start them in a burst of new calls, when they take longest. With 15,000 watches,
+    one stops the event loop for more than half a second."""
+    while True:
+        await trio.sleep(_GC_CHECK_INTERVAL)
+        is_due = gc.get_count()[2] >= FULL_COLLECTION_AFTER
+        if is_due and trio.lowlevel.current_statistics().tasks_living < FEW_TASKS:
+            gc.collect()
 
 
 def fit_to_file_limit(config: Config) -> Config:

@@ -18,7 +18,7 @@ from tests.bench.stress.disks import CONDITIONS, Disk
 from tests.bench.systems import Raftd
 from tests.raftd.etcd.clients import with_ports
 from tests.support.daemons.holder import Holder
-from tests.support.waiting import wait_until
+from tests.support.waiting import WaitTimeout, wait_until
 
 TURN_GOAL_S = 0.25
 ROW = "{:<19}{:<10}{:<10}{:>10}{:>8}{:>14}{:>13}{:>6}"
@@ -64,7 +64,12 @@ class Stage(ExitStack):
             "calls end",
             2 * seconds,
         )
-        wait_until(lambda: self.cluster.put(number, "recovered"), "the node recovers", 300)
+        try:
+            wait_until(lambda: self.cluster.put(number, "recovered"), "the node recovers", 300)
+        except WaitTimeout as error:
+            for node in self.cluster.nodes:
+                error.add_note(f"The log of {node.name} ends with:\n{node.log[-5000:]}")
+            raise
         self.cluster.leader()
         turn = max(each[0] for each in self.turns)
         gap = max(each.longest_gap_s for each in self.holders)
@@ -82,7 +87,7 @@ def main():
     parser = argparse.ArgumentParser(prog="bench-stress", description=__doc__)
     known = [*loads.LOADS, *CONDITIONS]
     parser.add_argument("--only", default="", metavar="NAME,…", help=", ".join(known))
-    parser.add_argument("--seconds", type=float, default=10, help="for each row (10)")
+    parser.add_argument("--seconds", type=float, default=15, help="for each row (15)")
     parser.add_argument("--directory", default="/var/tmp", help="for the image of the disk")
     parser.add_argument("--source", type=Path, metavar="TREE", help="run the raftd of that tree")
     options = parser.parse_args()
