@@ -24,7 +24,8 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_a_turn_is_short_whatever_the_work_costs(autojump_clock, scheduler, seed):
+@pytest.mark.parametrize("tasks", [0, 150])
+async def test_a_turn_is_short_whatever_the_work_costs(autojump_clock, scheduler, seed, tasks):
     dice, poller, wake, finished = Random(seed), Poller(scheduler), trio.Event(), []
 
     class Source:
@@ -42,17 +43,16 @@ async def test_a_turn_is_short_whatever_the_work_costs(autojump_clock, scheduler
     async def client():
         await poller.paced(Owner(dice.randrange(3), 0), work())
 
-    for _ in range(150):
+    for _ in range(tasks):
         scheduler.in_task(client)
     await trio.sleep(1)
-    for _ in range(150):
-        poller.wait_turn(Source())
+    scheduler.next(lambda: [poller.wait_turn(Source()) for _ in range(150)])
     wake.set()
     for _ in range(2000):
         began = trio.current_time()
         await trio.lowlevel.checkpoint()
         assert trio.current_time() - began < 0.25
-    assert len(finished) == 300
+    assert len(finished) == 150 + tasks
 
 
 async def test_delayed_tasks_exit_when_the_scheduler_fails(autojump_clock):
