@@ -53,6 +53,13 @@ class CallFailed(Exception):
         if code is not None:
             self.code = code
 
+    def copy(self) -> CallFailed:
+        """Return an equal error without a traceback."""
+        other = Exception.__new__(type(self), *self.args)
+        other.__dict__.update(self.__dict__)
+        other.__cause__ = self.__cause__
+        return other
+
 
 class NoQuorum(CallFailed):
     """No leader or no quorum was available before the timeout. The call had no effect."""

@@ -19,11 +19,11 @@ log = logging.getLogger("raftd.daemon")
 
 RESERVED_FILES = 1024
 """Open files for everything except the clients of the socket: peers, log, state machine."""
-GC_THRESHOLDS = (10_000, 2, 3000)
+GC_THRESHOLDS = (10_000, 2, 500)
 """Python starts a full collection only if `collect_when_quiet` finds no opportunity for long."""
-FULL_COLLECTION_AFTER = 100
+FULL_COLLECTION_AFTER = 3
 """The number of partial collections after which a full one is due."""
-FEW_TASKS = 2000
+FEW_TASKS = 1000
 _GC_CHECK_INTERVAL = 10.0
 _M_ARENA_MAX = -8
 

@@ -7,6 +7,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import trio
 
+from raftd.errors import CallFailed
+
 T = TypeVar("T")
 
 
@@ -68,6 +70,8 @@ class Future(Generic[T]):
 
     def fail(self, error: Exception) -> None:
         if not self.is_done:
+            if isinstance(error, CallFailed) and error.__traceback__ is not None:
+                error = error.copy()  # see `result`
             self._error = error
             self._finish()
 
@@ -78,11 +82,12 @@ class Future(Generic[T]):
 
     def result(self) -> T:
         """Return the value, or raise the error. The future must be done."""
-        # No frame in the error's traceback may refer to this future. That reference cycle would
-        # keep all of the caller's locals alive until the garbage collector runs.
+        # If a frame in the error's traceback refers to this future, that reference cycle keeps all
+        # of the caller's locals alive until the garbage collector runs. Calls fail by the thousand
+        # on an overloaded node, so their stored error never gets a traceback.
         if self._error is not None:
             try:
-                raise self._error
+                raise self._error.copy() if isinstance(self._error, CallFailed) else self._error
             finally:
                 del self
         return self._value  # type: ignore[return-value]  # set when it was done

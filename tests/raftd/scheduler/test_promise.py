@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 
+from raftd.errors import Code, Refused
 from raftd.scheduler.future import Future
 
 
@@ -66,3 +67,17 @@ def test_who_was_called_back_is_let_go() -> None:
     assert seen == [True]
     assert reference() is None
     assert promise.result() == 1
+
+
+def test_a_failed_call_leaves_no_reference_cycle():
+    def call():
+        future = Future.failed(Refused("no", code=Code.UNAVAILABLE))
+        try:
+            future.result()
+        except Refused as error:
+            outer = Future()
+            outer.fail(error)
+            return str(error), error.code, weakref.ref(error)
+
+    text, code, error = call()
+    assert (text, code, error()) == ("no", Code.UNAVAILABLE, None)
