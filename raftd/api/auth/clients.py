@@ -24,6 +24,7 @@ from raftd.api.kv.store import Store
 from raftd.config import port_tls, x509
 from raftd.errors import CallFailed, Code, Invalid, Refused
 from raftd.node.node import Node
+from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.guards import entry_key
@@ -45,6 +46,7 @@ class Clients:
         self, node: Node, store: Store, endpoints: Endpoints, peers_ca: Path | None = None
     ) -> None:
         self._node = node
+        self._hashing = ThreadLimit(node.core.scheduler, 1)
         self._store = store
         self._endpoints = endpoints
         self.peers_ca = peers_ca
@@ -104,7 +106,7 @@ class Clients:
                 "passwords require raftd 0.3.0 or later on all members: see `raftctl status`",
                 code=Code.NOT_UPGRADED,
             )
-        return await self._node.core.scheduler.in_thread(password_hash.make, password)
+        return await self._hashing.in_thread(password_hash.make, password)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
         remedy = "generate a new one with `raftctl clients key`"

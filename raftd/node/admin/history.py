@@ -15,19 +15,21 @@ from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
 from raftd.raft.persistent import SnapshotMetadata
-from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay
 from raftd.storage.disk import SnapshotReader, StorageError
+
+THREADS = 3
 
 
 class SavedState:
     """An open snapshot and its description."""
 
-    def __init__(self, info: SnapshotInfo, reader: SnapshotReader, scheduler: Scheduler) -> None:
+    def __init__(self, info: SnapshotInfo, reader: SnapshotReader, threads: ThreadLimit) -> None:
         self.info = info
         self._reader = reader
-        self._in_thread = scheduler.in_thread
+        self._in_thread = threads.in_thread
 
     async def read(self, offset: int, size: int) -> bytes:
         """Return some bytes of the snapshot. Raises Refused if they cannot be read."""
@@ -44,8 +46,8 @@ class History:
         self._state = core.state
         self._disk = core.disk
         self._machine = core.machine
-        self._scheduler = core.scheduler
-        self._in_thread = core.scheduler.in_thread
+        self._threads = ThreadLimit(core.scheduler, THREADS)
+        self._in_thread = self._threads.in_thread
         self._applier = applier
         self._snapshots = snapshots
         self._replaying = trio.Lock()
@@ -78,8 +80,12 @@ class History:
             else:
                 await stack.enter_async_context(self._replaying)
                 reader = await self._replayed(at)
-            stack.push_async_callback(self._in_thread, reader.close)
-            yield SavedState(self._info(reader.metadata), reader, self._scheduler)
+            stack.push_async_callback(self._close, reader)
+            yield SavedState(self._info(reader.metadata), reader, self._threads)
+
+    async def _close(self, reader: SnapshotReader) -> None:
+        with trio.CancelScope(shield=True):
+            await self._in_thread(reader.close)
 
     async def _newest(self) -> SnapshotReader:
         file = self._disk.snapshot_file

@@ -11,6 +11,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.membership import describe
+from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine import replay, state_hash
 from raftd.wire import record
 
@@ -33,7 +34,7 @@ class LogView:
         self._state = core.state
         self._applier = applier
         self.progressed = core.progressed
-        self._threads = trio.Semaphore(2)
+        self._threads = ThreadLimit(core.scheduler, 2)
 
     def info(self) -> LogInfo:
         state = self._state
@@ -87,10 +88,7 @@ class LogView:
         entries = self._state.log.slice(first, READ_BYTES)
         if entries is None:
             last = min(first + count - 1, self._state.persisted_index)
-            async with self._threads:
-                return await self._core.scheduler.in_thread(
-                    self._core.disk.read, first, last, READ_BYTES
-                )
+            return await self._threads.in_thread(self._core.disk.read, first, last, READ_BYTES)
         return list(entries[:count])
 
     def state(self, index: int) -> str:

@@ -151,7 +151,7 @@ LOADS = {
         Socket("Node.InviteMember", given(**NEW_MEMBER), 100),
         Socket("Node.NewToken", given(name="node9")),
         Socket("Node.RevokeCertificates", given(revoked="")),
-        Socket("Node.AddClient", given(name="stress", password="stress", all=True), 4),
+        Socket("Node.AddClient", given(name="stress", password="stress", all=True), 100),
         Socket("Node.RemoveClient", given(name="other")),
         Grpc("Auth/Authenticate", given(name="stress", password="stress"), 1, 256),
     ],

@@ -159,3 +159,28 @@ async def test_a_query_that_starts_early_never_returns_a_stale_value(tmp_path):
                 await leader.put("key", value)
                 cluster.network.cut.clear()
                 assert await follower.get("key") == value
+
+
+@pytest.mark.long
+async def test_snapshot_downloads_on_a_slow_disk_share_a_few_threads(tmp_path):
+    async with running(tmp_path) as cluster:
+        host, busy, peaks = await cluster.leader(), [], []
+        await host.put("key", "value")
+        await host.node.history.take()
+
+        async def slowly(function, *args):
+            busy.append(function)
+            peaks.append(len(busy))
+            await trio.sleep(0.01)
+            busy.pop()
+            return function(*args)
+
+        async def download():
+            async with host.node.history.state(None) as state:
+                assert await state.read(0, 100)
+
+        host.node.core.scheduler.run = slowly
+        async with trio.open_nursery() as nursery:
+            for _ in range(50):
+                nursery.start_soon(download)
+    assert max(peaks) < 10
