@@ -46,7 +46,6 @@ class Clients:
         self, node: Node, store: Store, endpoints: Endpoints, peers_ca: Path | None = None
     ) -> None:
         self._node = node
-        self._hashing = ThreadLimit(node.core.scheduler, 1)
         self._store = store
         self._endpoints = endpoints
         self.peers_ca = peers_ca
@@ -97,6 +96,10 @@ class Clients:
             warnings += await outdated_members(self._node, name, revision, deadline)
         await _wait_for_ports_to_reload(deadline)
         return client, stored is not None, warnings
+
+    @cached_property
+    def _hashing(self) -> ThreadLimit:
+        return ThreadLimit(self._node.core.scheduler, 1)
 
     async def _hash(self, password: str | None) -> str | None:
         if not password:
