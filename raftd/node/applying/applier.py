@@ -94,6 +94,8 @@ class Applier:
         """Whether direct leases exist, or may exist. The event loop must then stay out of SQLite
         and all files: any access can hang, and would interrupt the renewals."""
         known = self.no_sessions_at
+        if known > self._machine.last_applied:
+            return True  # reseeding has restored an older state
         return known < self._loaded_index or known < self._machine.last_session_index
 
     def _note_loaded_state(self) -> None:
