@@ -195,7 +195,7 @@ class Connection:
         try:
             cost = self._step()
             while cost < _CALLS_PER_TURN and self._may_read and not self._shakes_hands:
-                if self.poller.time.is_over:
+                if self.poller.time.is_over():
                     break
                 cost += self._step() or 1
         except (BlockingIOError, ssl.SSLWantReadError):
@@ -214,7 +214,7 @@ class Connection:
         for exchange in batch:
             self.news.pop(exchange, None)
             exchange.tell(self._listener.handler)
-            if self.news and self.poller.time.is_over:
+            if self.news and self.poller.time.is_over():
                 break
         return max(cost, len(batch))
 

@@ -6,21 +6,22 @@ CLOCK_MONOTONIC_RAW is never slewed. It stops during a suspend, which only delay
 
 from __future__ import annotations
 
+from functools import partial
 from time import CLOCK_MONOTONIC_RAW, clock_gettime, monotonic
 
 import trio
 
 
 class RawClock(trio.abc.Clock):
+    # Each client call reads the clock several times, and a method would double the cost of that.
+    current_time = staticmethod(partial(clock_gettime, CLOCK_MONOTONIC_RAW))
+
     def start_clock(self) -> None:
         """Do nothing, because the kernel's clock is already running."""
 
-    def current_time(self) -> float:
-        return clock_gettime(CLOCK_MONOTONIC_RAW)
-
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Return the time to sleep. If slewing ends the sleep early, trio sleeps again."""
-        return deadline - clock_gettime(CLOCK_MONOTONIC_RAW)
+        return deadline - self.current_time()
 
 
 def monotonic_time() -> float:

@@ -23,7 +23,6 @@ class TimeSlice:
         self._now = trio.lowlevel.current_clock().current_time  # saves two calls in each check
         self._end = self._now() + seconds
 
-    @property
     def is_over(self) -> bool:
         return self._now() > self._end
 
@@ -31,5 +30,5 @@ class TimeSlice:
         """Yield once, and then up to `most` times in all, until the slice is over."""
         for _ in range(most):
             yield
-            if self.is_over:
+            if self.is_over():
                 return

@@ -185,7 +185,7 @@ class Connection:
         while count < room and pending and replies.held < most:
             count += 1
             self._begin(pending.popleft())
-            if pending and self._poller.time.is_over:
+            if pending and self._poller.time.is_over():
                 break
         return count
 

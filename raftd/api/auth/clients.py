@@ -48,6 +48,7 @@ class Clients:
         self._node = node
         self._store = store
         self._endpoints = endpoints
+        self._hashing = ThreadLimit(node.core.scheduler, 1)
         self.peers_ca = peers_ca
 
     @cached_property
@@ -96,10 +97,6 @@ class Clients:
             warnings += await outdated_members(self._node, name, revision, deadline)
         await _wait_for_ports_to_reload(deadline)
         return client, stored is not None, warnings
-
-    @cached_property
-    def _hashing(self) -> ThreadLimit:
-        return ThreadLimit(self._node.core.scheduler, 1)
 
     async def _hash(self, password: str | None) -> str | None:
         if not password:

@@ -85,7 +85,7 @@ class Poller:
         """Start the source's calls immediately, or queue the source if this turn is used up."""
         if not self._gives_turns:
             self._begin_turn()
-        elif self._left <= 0 or self.time.is_over:
+        elif self._left <= 0 or self.time.is_over():
             if not self.wait_turn(source):
                 source.pause()  # or the socket would be reported again in every turn
             return
@@ -159,7 +159,7 @@ class Poller:
 
     def _give_turns(self) -> None:
         self._task_seconds = 0.0
-        while self._waiting and self._left > 0 and not self.time.is_over:
+        while self._waiting and self._left > 0 and not self.time.is_over():
             self._left -= self._waiting.next().take_turn() or 1
         self._gives_turns = bool(self._waiting)
         if self._waiting:

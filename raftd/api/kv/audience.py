@@ -80,7 +80,7 @@ class Audience(Generic[W]):
         for scope, watches, runs in groups:
             size = sum(sizes[end] - sizes[start] for start, end in runs)
             is_incomplete = scope is not None and scope.previous and not found.has_previous
-            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES) or time.is_over:
+            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES) or time.is_over():
                 for watch in watches:
                     watch.pass_on(events[0].revision, found.last, None)
                 continue
@@ -123,7 +123,7 @@ def _send(changes: list[Change], watches: Iterable[Watcher], most: int, time: Ti
     first, last, sent = changes[0].revision, changes[-1].revision, 0
     encoded: dict[Encode, list[Any]] = {}
     for watch in watches:
-        if sent == most or time.is_over:
+        if sent == most or time.is_over():
             watch.pass_on(first, last, None)
             continue
         if watch.encode not in encoded:

@@ -18,7 +18,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
@@ -40,6 +39,7 @@ from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
 from raftd.scheduler.crowd import Crowd, Signal
 from raftd.scheduler.future import Future
+from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.kv import commands, selecting
 from raftd.state_machine.kv.queries import Followed, Following, Keys, Latest, Queue, Scope, Touched
 
@@ -73,15 +73,11 @@ class Watches:
         self._revisions = Revisions()
         self._pages: dict[tuple[Following, Encode], tuple[Future[Page], list[Signal]]] = {}
         """The pages that are being read, each with the watchers that wait for it."""
-        self._encoding = trio.Lock()
-        """Allows only one thread at a time to encode events."""
+        self._encoding = ThreadLimit(node.core.scheduler, 1)
+        self.crowd = Crowd(node.core.scheduler)
         self._is_looking = False
         self.seen = 0
         """Every waiting watcher has received, or was woken for, all changes up to this revision."""
-
-    @cached_property
-    def crowd(self) -> Crowd:
-        return Crowd(self._node.core.scheduler)
 
     @property
     def count(self) -> int:
@@ -123,8 +119,7 @@ class Watches:
                 found: Followed = await self.read(query, reader)
                 if found.rest is None and len(found.events) <= FEW_EVENTS:
                     return encoded(found)
-                async with self._encoding:
-                    return await self._node.core.scheduler.in_thread(encoded, found)
+                return await self._encoding.in_thread(encoded, found)
             finally:
                 for each in self._pages.pop((query, encode))[1]:
                     each.set()

@@ -20,7 +20,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -38,10 +37,10 @@ from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
+from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, SessionGrant
 from raftd.state_machine.kv.queries import Lease
 
-T = TypeVar("T")
 SESSION_TTL_MS = 15_000
 MAX_TTL_MS = 10 * 365 * 86_400_000
 FILE_INTERVAL = 0.1
@@ -70,7 +69,8 @@ class Leases:
         self._renewer = renewer.SessionRenewer(node, boot_clock)
         self.files = files or SessionFiles(None)
         self.files.close = lambda each: node.core.scheduler.in_thread(os.close, each)
-        self._files_lock = trio.Lock()
+        self._on_disk = ThreadLimit(node.core.scheduler, 1).in_thread
+        """Accesses the session files. A disk that hangs occupies only one thread."""
         self._is_stopping = False
 
     @property
@@ -269,11 +269,6 @@ class Leases:
     def _give_back(self, held: LeaseValidity, caller: Caller) -> None:
         """Revoke the lease in the background. If that fails, the lease expires."""
         self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
-
-    async def _on_disk(self, function: Callable[..., T], *args: object) -> T:
-        """Access the session files. A disk that hangs occupies only one thread."""
-        async with self._files_lock:
-            return await self._node.core.scheduler.in_thread(function, *args)
 
     async def _make_file(self, lease: int) -> None:
         try:

@@ -78,7 +78,7 @@ class Queries:
     def _answer_in_place(self, batch: list[Read]) -> None:
         size, time = 0, TimeSlice()
         for read in filter(self._is_wanted, batch):
-            has_room = size < MAX_IN_PLACE_BYTES and not (size and time.is_over)
+            has_room = size < MAX_IN_PLACE_BYTES and not (size and time.is_over())
             if has_room and self._machine.is_quick(read.query):
                 size += self._finish(read, self._answer_of(self._machine.read_now, read.query))
             else:
@@ -139,7 +139,7 @@ class Queries:
         time = TimeSlice()
         while answers:
             self._finish(batch.popleft(), answers.popleft())
-            if answers and time.is_over:
+            if answers and time.is_over():
                 self._scheduler.next(partial(self._deliver, lane, batch, answers))
                 return
         self._next_slice(lane, [*batch])

@@ -10,7 +10,9 @@ from raftd.scheduler import raw_clock
 
 @pytest.mark.system
 def test_only_the_event_loop_uses_the_raw_clock(monkeypatch):
-    monkeypatch.setattr(raw_clock, "clock_gettime", {time.CLOCK_MONOTONIC_RAW: 100.0}.get)
+    now = raw_clock.RawClock.current_time
+    assert (now.func, now.args) == (time.clock_gettime, (time.CLOCK_MONOTONIC_RAW,))
+    monkeypatch.setattr(raw_clock.RawClock, "current_time", lambda _: 100.0)
     monkeypatch.setattr(raw_clock, "monotonic", lambda: 90.0)
 
     async def read():

@@ -128,6 +128,7 @@ class FakeNode:
         self.members: tuple[str, ...] = ()
         """If there are some, the algorithm's rules for them decide whether a change is refused."""
         self.drains: list[tuple[str | None, bool, bool]] = []
+        self.core = SimpleNamespace(scheduler=None)
         self.leases = FakeLeases(self)
         self.renewals = SimpleNamespace(on_announced=[], voter=SimpleNamespace(leases={}))
         self.problem: str | None = None
