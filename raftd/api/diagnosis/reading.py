@@ -13,6 +13,7 @@ import trio
 from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
+from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Event, Item
 from raftd.workloads import agents, jobs, keys, reboots, services
 from raftd.workloads.condition import Service
@@ -163,16 +164,20 @@ class WorkloadReader:
     async def _below_each(self, *prefixes: str) -> list[dict[str, Item]]:
         """Read concurrently, so that the queries wait for a thread only once."""
         found: dict[str, dict[str, Item]] = {}
+        failures: list[CallFailed] = []
 
         async def read(prefix: str) -> None:
-            found[prefix] = await self._below(prefix)
+            try:
+                found[prefix] = await self._below(prefix)
+            except CallFailed as error:  # a nursery would raise it in an exception group
+                failures[:] = [error]
+                nursery.cancel_scope.cancel()
 
-        try:
-            async with trio.open_nursery() as nursery:
-                for each in prefixes:
-                    nursery.start_soon(read, each)
-        except ExceptionGroup as failures:
-            raise failures.exceptions[0] from None
+        async with trio.open_nursery() as nursery:
+            for each in prefixes:
+                nursery.start_soon(read, each)
+        if failures:
+            raise failures.pop()
         return [found[each] for each in prefixes]
 
     async def _below(self, prefix: str) -> dict[str, Item]:

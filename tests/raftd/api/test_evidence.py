@@ -7,6 +7,8 @@ import trio
 
 from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
+from raftd.api.kv.store import Store
+from raftd.errors import NoQuorum
 from raftd.node.admin import clocks
 from raftd.workloads import agents, keys, services
 from raftd.workloads.agents import (
@@ -222,6 +224,24 @@ async def test_the_status_needs_no_more_queries_for_more_units(autojump_clock, t
         host.offload = offload
         assert await found(host) == {}
         assert set((await agent.api.health.workloads(timeout=5)).units) == {UNIT, *units}
+
+
+async def test_the_status_reports_queries_that_fail_while_others_time_out(
+    autojump_clock, tmp_path, monkeypatch
+):
+    rng = random.Random(0)
+
+    async def read(*_, timeout, **__):
+        with trio.CancelScope(shield=rng.random() < 0.5):
+            await trio.sleep(timeout * rng.choice((0.5, 1, 1.5)))
+        raise NoQuorum("the disk is slow")
+
+    async with running(tmp_path, 1) as cluster:
+        host = await cluster.leader()
+        health = Api(host.node, reload=bool).health
+        monkeypatch.setattr(Store, "range", read)
+        for _ in range(30):
+            assert [each.code for each in (await health.status(**ROOT)).findings] == ["not-ready"]
 
 
 @pytest.mark.long
