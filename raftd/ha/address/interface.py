@@ -1,8 +1,8 @@
-"""Chooses the interface for a floating address, and the prefix length to add it with."""
+"""Chooses the interface for a floating address, and finds the address again to remove it."""
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from raftd.ha.address.errors import AddressError
@@ -22,7 +22,7 @@ class Place(NamedTuple):
 def choose(wanted: Wanted, kernel: Kernel) -> Place:
     """Return where to add the address on this host. Raises AddressError."""
     ip = wanted.ip
-    own = [each for each in kernel.addresses() if not each.is_floating]
+    own = [each for each in kernel.addresses(ip.version) if not each.is_floating]
     for each in own:
         if each.ip == ip:
             raise AddressError(
@@ -50,6 +50,29 @@ def problem_with(name: str) -> str:
     except OSError:
         pass  # the state is unknown; starting the service will reveal any problem
     return ""
+
+
+def withdraw(name: str) -> None:
+    """Remove the floating address NAME. Raises OSError unless the address is certainly gone."""
+    try:
+        wanted = parse(name)
+    except AddressError:
+        return  # no address can have been added under this name
+    ip = wanted.ip
+    with closing(Kernel()) as kernel:
+        for each in kernel.addresses(ip.version):
+            if each.ip == ip and each.is_floating and _may_use(wanted, each.interface, kernel):
+                kernel.remove(ip, each.interface, each.network.prefixlen)
+
+
+def _may_use(wanted: Wanted, index: int, kernel: Kernel) -> bool:
+    """Return False if the address on this interface is another service's link-local address."""
+    if wanted.ip.version == 6 and wanted.ip.is_link_local:
+        if wanted.interface:
+            return index == kernel.index(wanted.interface)
+        with suppress(AddressError):
+            return index == choose(wanted, kernel).interface
+    return True
 
 
 def _only(matching: list[int], wanted: Wanted, kernel: Kernel) -> int:

@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from raftd.ha.address.name import Address, Network
 
-_ERROR, _DONE = 2, 3
+_NOTHING, _ERROR, _DONE = 1, 2, 3
 _GET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 20, 21, 22
-_REQUEST, _ACKNOWLEDGE, _DUMP = 0x1, 0x4, 0x300
+_REQUEST, _ACKNOWLEDGE, _INTERRUPTED, _DUMP = 0x1, 0x4, 0x10, 0x300
 _REPLACE, _EXCLUSIVE, _CREATE = 0x100, 0x200, 0x400
 _LINK_CHANGES, _IPV4_CHANGES, _IPV6_CHANGES = 0x1, 0x10, 0x100
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
@@ -28,12 +28,15 @@ _ADDRESS = struct.Struct("=BBBBi")  # family, prefix length, flags, scope, index
 _ATTRIBUTE = struct.Struct("=HH")  # length, type
 _STATUS = struct.Struct("=i")
 _LINK_MAC, _LINK_NAME, _LINK_FAMILIES = 1, 3, 26
+_FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 _IPV6_SETTINGS = 2
 _PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
 _UP_AND_RUNNING = 0x1 | 0x40
 _NO_DETECTION = 0x2
 _US = b"\x72"
 """Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
+_MOST_DUMPS = 100
+"""How often an interrupted dump is tried. Each change interrupts at most one attempt."""
 
 LIFETIME_S = 60
 """The kernel removes the address if it is not renewed for this long. This is the last resort if a
@@ -67,6 +70,9 @@ class Kernel:
             socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
         )
         self._changes.bind((0, _LINK_CHANGES | _IPV4_CHANGES | _IPV6_CHANGES))
+        # After a first read, the kernel sends dumps in parts of 32 KiB instead of 4 KiB. About 400
+        # addresses fit into such a part, and a dump can only skip entries between two parts.
+        self._request(_NOTHING, 0, b"")
 
     def close(self) -> None:
         self._requests.close()
@@ -88,11 +94,16 @@ class Kernel:
                     raise
 
     def index(self, name: str) -> int | None:
-        """Return the index of the interface with this name or alternative name, or None."""
+        """Return the index of the interface with this name or alternative name, or None.
+
+        if_nametoindex(3) would wait for modprobe if the interface does not exist."""
+        request = bytes(_LINK.size) + _attribute(_LINK_NAME, os.fsencode(name) + b"\0")
         try:
-            return socket.if_nametoindex(name)
-        except OSError:
-            return None
+            return int(_LINK.unpack_from(self._request(_GET_LINK, 0, request)[0])[2])
+        except OSError as error:
+            if error.errno in {errno.ENODEV, errno.ERANGE}:  # ERANGE: the name is too long
+                return None
+            raise
 
     def link(self, index: int) -> Link | None:
         try:
@@ -107,9 +118,11 @@ class Kernel:
         """Return the MAC addresses of all interfaces."""
         return {link.mac for link in self._links()}
 
-    def addresses(self) -> list[Assigned]:
+    def addresses(self, version: int) -> list[Assigned]:
+        """Return all addresses of one IP version. A dump of both can skip some unnoticed."""
+        request = _ADDRESS.pack(_FAMILIES[version], 0, 0, 0, 0)
         found: list[Assigned] = []
-        for message in self._request(_GET_ADDRESS, _DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
+        for message in self._request(_GET_ADDRESS, _DUMP, request):
             _, length, _, _, index = _ADDRESS.unpack_from(message)
             attributes = dict(_attributes(message, _ADDRESS.size))
             if _PEER in attributes:
@@ -136,19 +149,13 @@ class Kernel:
         """Reset the lifetime of the address, which the kernel would remove after LIFETIME_S."""
         self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, length))
 
-    def remove(self, address: Assigned) -> None:
-        ip, network, index, _ = address
-        self._request(_DELETE_ADDRESS, 0, _about(ip, index, network.prefixlen))
-
-    def withdraw(self, ip: Address, index: int | None = None) -> None:
-        """Remove a floating address from one interface or from all, if it is there."""
-        for each in self.addresses():
-            if each.ip == ip and each.is_floating and index in {None, each.interface}:
-                try:
-                    self.remove(each)
-                except OSError as error:
-                    if error.errno != errno.EADDRNOTAVAIL:  # the agent has just removed it
-                        raise
+    def remove(self, ip: Address, index: int, length: int) -> None:
+        """Remove an address, unless the address or its interface is already gone."""
+        try:
+            self._request(_DELETE_ADDRESS, 0, _about(ip, index, length))
+        except OSError as error:
+            if error.errno not in {errno.EADDRNOTAVAIL, errno.ENODEV, errno.ENXIO}:
+                raise
 
     def _links(self, index: int = 0) -> Iterator[Link]:
         """Yield the link with this index, or all links if `index` is 0."""
@@ -165,20 +172,29 @@ class Kernel:
 
     def _request(self, kind: int, flags: int, body: bytes) -> list[bytes]:
         """Send a request and return the responses. Raises OSError if the kernel rejects it."""
+        for _ in range(_MOST_DUMPS):
+            if (answers := self._attempt(kind, flags, body)) is not None:
+                return answers
+        raise OSError(errno.EBUSY, "the network configuration keeps changing")
+
+    def _attempt(self, kind: int, flags: int, body: bytes) -> list[bytes] | None:
+        """Return the responses to a request, or None if a concurrent change may have hidden any."""
+        is_complete = True
         flags |= _REQUEST | _ACKNOWLEDGE
         self._requests.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
         answers: list[bytes] = []
         while True:
             data = self._requests.recv(1 << 16)
             while data:
-                length, kind, _, _, _ = _HEADER.unpack_from(data)
+                length, kind, flags, _, _ = _HEADER.unpack_from(data)
+                is_complete &= not flags & _INTERRUPTED
                 body = data[_HEADER.size : length]
                 data = data[_padded(length) :]
                 if kind in {_ERROR, _DONE}:
                     (status,) = _STATUS.unpack_from(body)
                     if status != 0:
                         raise OSError(-status, os.strerror(-status))
-                    return answers
+                    return answers if is_complete else None
                 answers.append(body)
 
 
@@ -215,8 +231,7 @@ def _floating(ip: Address, index: int, length: int) -> bytes:
 
 
 def _about(ip: Address, index: int, length: int, flags: int = 0) -> bytes:
-    family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
-    fixed = _ADDRESS.pack(family, length, flags, 0, index)
+    fixed = _ADDRESS.pack(_FAMILIES[ip.version], length, flags, 0, index)
     return fixed + _attribute(_LOCAL, ip.packed) + _attribute(_PEER, ip.packed)
 
 

@@ -21,7 +21,7 @@ from contextlib import suppress
 
 from raftd.ha.address.deadline import deadline
 from raftd.ha.address.errors import AddressError
-from raftd.ha.address.interface import choose
+from raftd.ha.address.interface import choose, withdraw
 from raftd.ha.address.kernel import Kernel
 from raftd.ha.address.maintainer import AddressMaintainer
 from raftd.ha.address.name import parse
@@ -42,7 +42,7 @@ def main(argv: Sequence[str]) -> int:
         case ["keep", name]:
             action = _keep
         case ["remove", name]:
-            action = _remove
+            action = withdraw
         case _:
             print("usage: address keep|remove 192.0.2.10/24[/eth1]", file=sys.stderr)
             return ExitCode.USAGE
@@ -92,7 +92,8 @@ def _keep(name: str) -> None:
                 kernel.forget_changes()
             due = maintainer.turn(_now(), has_news=bool(news))
     finally:
-        _remove(name)
+        Kernel().remove(*place)  # a new socket, because a signal can interrupt a request
+        withdraw(name)
 
 
 def _now() -> float:
@@ -102,14 +103,6 @@ def _now() -> float:
 def _report_rivals(ip: str, rivals: Sequence[bytes]) -> None:
     with suppress(OSError), open(f"/run/raftd-address/{ip}", "w") as file:  # noqa: PTH123
         file.writelines(f"{mac.hex(':')}\n" for mac in rivals)
-
-
-def _remove(name: str) -> None:
-    try:
-        ip = parse(name).ip
-    except AddressError:
-        return  # `keep` has already reported the invalid name
-    Kernel().withdraw(ip)  # a new socket, because a signal can interrupt a request
 
 
 def _log(priority: int, text: str) -> None:

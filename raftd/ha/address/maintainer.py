@@ -74,7 +74,7 @@ class AddressMaintainer:
         if (left_s := self._time_left()) > 0:
             return min(self._due, now + min(left_s, POLL_S))
         if not self._is_withdrawn:
-            self._kernel.withdraw(self._ip, self._place.interface)
+            self._kernel.remove(*self._place)
             self._is_withdrawn, self.is_added, self._due = True, False, now
             self._warn(f"removed {self._ip}: the agent did not confirm the lock in time")
         return now + WITHDRAWN_S

@@ -102,7 +102,7 @@ class FakeKernel(Kernel):
     def link(self, index: int) -> Link | None:
         return Link(self.names[index], is_up=True, mac=MAC)
 
-    def addresses(self) -> list[Assigned]:
+    def addresses(self, version: int) -> list[Assigned]:
         return self.assigned
 
 

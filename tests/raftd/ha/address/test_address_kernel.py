@@ -38,9 +38,9 @@ kernel._MADE_BY = 999  # an attribute that this kernel ignores, too
 os.system("ip address add 192.0.2.1/24 dev lo")
 for ip in ("192.0.2.10", "2001:db8::10"):
     host.add(ip_address(ip), 1, 32)
-print(len(host.addresses()))
+print(len(host.addresses(4) + host.addresses(6)))
 for name in ("192.0.2.10/24", "2001:db8::10/64", "192.0.2.1/24"):
     main.main(["remove", name])
-print(*(each.ip for each in host.addresses()))
+print(*(each.ip for each in host.addresses(4) + host.addresses(6)))
 """
     assert printed(program, "setarch", "--uname-2.6") == ["3", "192.0.2.1"]

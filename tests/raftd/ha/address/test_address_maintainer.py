@@ -61,8 +61,8 @@ class Host(Kernel, Neighbours):
         if name == self.stalls_in:
             self.now = self.deadline + 1
 
-    def withdraw(self, ip: Address, index: int | None = None) -> None:
-        assert (ip, index) == PLACE[:2]
+    def remove(self, ip: Address, index: int, length: int) -> None:
+        assert (ip, index, length) == PLACE
         self.has_address = False
 
     def link(self, index: int) -> Link | None:
