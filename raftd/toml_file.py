@@ -33,24 +33,28 @@ def read(path: str | os.PathLike[str]) -> str:
         raise ValueError(f"is not UTF-8 at byte {error.start}; save it as UTF-8") from None
 
 
-def decode(text: str, parse: Callable[[str], dict[str, Any]] = tomllib.loads) -> dict[str, Any]:
+def decode(
+    text: str, parse: Callable[[str], dict[str, Any]] = tomllib.loads, *, quotes: bool = True
+) -> dict[str, Any]:
+    """Parse the text. If it may contain secrets, `quotes=False` keeps its lines out of errors."""
     try:
         return parse(text)
     except RecursionError:
         raise ValueError("is nested too deeply; two levels are enough") from None
     except ValueError as error:
         twice = _given_twice(text) if re.search("overwrite|twice", str(error)) else None
-        message = twice or f"is not valid TOML: {error}{_place(text, str(error))}; fix the syntax"
+        place = _place(text, str(error), quotes=quotes)
+        message = twice or f"is not valid TOML: {error}{place}; fix the syntax"
         raise ValueError(message) from None
 
 
-def _place(text: str, message: str) -> str:
+def _place(text: str, message: str, *, quotes: bool) -> str:
     """Quote the line of a syntax error. Before Python 3.14, only `message` has its position."""
     if match := re.search(r"\(at line (\d+), column (\d+)\)$", message):
-        return f": {excerpt(text, int(match[1]), int(match[2]))}"
+        return f": {excerpt(text, int(match[1]), int(match[2]), quotes=quotes)}"
     if message.endswith("(at end of document)"):
         lines = text.rstrip().split("\n")
-        return f": {excerpt(text, len(lines), len(lines[-1]) + 1)}"
+        return f": {excerpt(text, len(lines), len(lines[-1]) + 1, quotes=quotes)}"
     return ""
 
 

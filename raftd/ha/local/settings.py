@@ -1,6 +1,7 @@
 """Reads the settings of an elected unit from /etc/raftd/units/NAME.toml on this host.
 
-A running agent stores the errors of `load` in its report.
+A running agent stores the errors of `load` in its report, and any user can read its status text.
+A check may contain a password, so no error quotes the check or a line of the file.
 """
 
 from __future__ import annotations
@@ -9,8 +10,9 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 
-from raftd import quantities
+from raftd import quantities, toml_file
 from raftd.client.leases import MAX_TTL_S, MIN_TTL_S, SESSION_TTL_S
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -104,12 +106,10 @@ def load(name: str) -> Settings:
     path = path_of(name)
     try:
         status = os.stat(path)  # noqa: PTH116
-        from raftd import toml_file  # noqa: PLC0415 - most units have no file
-
         if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
             message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
             raise Failure(message, ExitCode.USAGE)
-        return _settings(toml_file.decode(toml_file.read(path)))
+        return _settings(toml_file.decode(toml_file.read(path), quotes=False))
     except FileNotFoundError:
         return Settings()
     except OSError as error:
@@ -162,13 +162,13 @@ def _count(table: Mapping[str, Any], key: str, usual: int, low: int, high: int =
     value = table.get(key, usual)
     if type(value) is not int or value < low or 0 < high < value:
         limits = f"from {low} to {high}" if high else f"from {low}"
-        raise ValueError(f"{key} must be a whole number {limits}, not {value!r}")
+        raise ValueError(f"{key} must be a whole number {limits}, not {_quoted(value)}")
     return value
 
 
 def _flag(table: Mapping[str, Any], key: str, *, usual: bool) -> bool:
     if not isinstance(value := table.get(key, usual), bool):
-        raise ValueError(f"{key} must be true or false, not {value!r}")  # noqa: TRY004
+        raise ValueError(f"{key} must be true or false, not {_quoted(value)}")  # noqa: TRY004
     return value
 
 
@@ -179,12 +179,11 @@ def _target(kind: str, value: object) -> str:
     if text and (kind == "command" or _is_address(kind, text)):
         return text
     example = {"command": "pg_isready -q", "tcp": "localhost:80", "http": "http://localhost/"}[kind]
-    raise ValueError(f'{kind} must look like "{example}", not {value!r}')
+    advice = ", without credentials: use a command to send them" if "@" in text else ""
+    raise ValueError(f'{kind} must look like "{example}"{advice}')
 
 
 def _is_address(kind: str, text: str) -> bool:
-    from urllib.parse import urlsplit  # noqa: PLC0415 - only for such checks
-
     try:
         url = urlsplit(f"//{text}" if kind == "tcp" else text)
         port = url.port
@@ -197,7 +196,13 @@ def _is_address(kind: str, text: str) -> bool:
 
 def _check_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
     if unknown := sorted(table.keys() - set(names)):
-        raise ValueError(f"unknown setting {unknown[0]!r}{where}: use one of {', '.join(names)}")
+        known = ", ".join(names)
+        raise ValueError(f"unknown setting {_quoted(unknown[0])}{where}: use one of {known}")
+
+
+def _quoted(value: object) -> str:
+    """Quote a name or a value, unless it could be a misplaced URL or command."""
+    return repr(value) if re.fullmatch(r"[\w.,+-]*|[\d.,]+ \w+", str(value)) else "'...'"
 
 
 def _seconds(table: Mapping[str, Any], key: str, usual: float, low: float, high: float) -> float:
@@ -205,7 +210,8 @@ def _seconds(table: Mapping[str, Any], key: str, usual: float, low: float, high:
     try:
         seconds = value if type(value) in {int, float} else quantities.duration_s(str(value))
     except ValueError as error:
-        raise ValueError(f"{key}: {error}") from None
+        reason = error if _quoted(value) == repr(value) else "use a duration such as 90s or 1h30min"
+        raise ValueError(f"{key}: {reason}") from None
     if not low <= seconds <= high:
         raise ValueError(f"{key} must be from {low:g} to {high:g} seconds, not {value!r}")
     return round(float(seconds), 3)
