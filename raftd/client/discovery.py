@@ -18,6 +18,7 @@ VARIABLE = "RAFTD_SOCKET"
 SYSTEM_DIRECTORY = "/run/raftd"
 _SOCKET = "raftd.sock"
 _NAME = re.compile(r"(?!\.{1,2}\Z)[A-Za-z0-9._-]{1,63}\Z")
+_only_system = False
 
 
 class SeveralDaemons(CallFailed):
@@ -47,6 +48,15 @@ def find(node: str | None = None, socket: str | None = None) -> str:
 def nodes() -> list[str]:
     """Return the names of the nodes that have a socket in one of the default directories."""
     return sorted({name for name, _ in _sockets()})
+
+
+def prefer_system_nodes() -> None:
+    """Stop searching the user's directory, unless only that one is in use. The agent must not
+    depend on /tmp, which may hang and to which any user can write."""
+    global _only_system  # noqa: PLW0603
+    _only_system = os.path.lexists(SYSTEM_DIRECTORY) or not _belongs_to(
+        user_directory().removesuffix("/raftd"), os.geteuid()
+    )
 
 
 def user_directory() -> str:
@@ -129,5 +139,5 @@ def _sockets() -> Iterator[tuple[str, str]]:
                 yield name, path
 
 
-def _directories() -> tuple[str, str]:
-    return SYSTEM_DIRECTORY, user_directory()
+def _directories() -> tuple[str, ...]:
+    return (SYSTEM_DIRECTORY,) if _only_system else (SYSTEM_DIRECTORY, user_directory())

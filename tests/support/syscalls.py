@@ -34,7 +34,10 @@ def blocking(lines, in_memory=()):
     """Return the calls that may wait. `in_memory` are further directories that stand for /run."""
     allowed = (*_IN_MEMORY, *(f"{each}/" for each in in_memory))
 
+    own = re.search(r'"/proc/self/stat".*<(.*)>', "\n".join(lines))  # Python 3.13's os.fork
+
     def may_wait(line):
+        line = line.replace(own[1], "/proc/self/stat") if own else line
         if _WAITS.match(line):
             return True
         if line.startswith(("wait4(", "waitid(")):

@@ -56,7 +56,8 @@ def _check_set(name: str, *, saves: bool) -> None:
     """Validate the set and its settings. Raises Failure if an agent would reject them."""
     files = Files(name)
     graph, saved = Graph(query, files.hints()), files.other_sets()
-    verdict = validate_set(graph, name, {**saved, **unsaved_sets(graph, files)}).tolerated(files)
+    verdict = validate_set(graph, name, {**saved, **unsaved_sets(graph, files)})
+    verdict = verdict.tolerated(is_enabled=files.is_enabled())
     if saves and not files.is_registered():
         try:
             files.save(verdict.members, saved)

@@ -86,7 +86,8 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
-    members, refusal, *_ = validate_set(graph, name, others, fences=fences).tolerated(files)
+    verdict = validate_set(graph, name, others, fences=fences)
+    members, refusal, *_ = verdict.tolerated(is_enabled=files.is_enabled())
     names = [each.name for each in members]
     margins = chosen.margins_for(names)
     found: dict[str, Any] = {

@@ -15,6 +15,7 @@ from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State
 from raftd.ha.agent.tenure import STEP_S, Tenure
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.text import clean
 from raftd.ha.local.admission import Verdict
 from raftd.ha.local.check import Check
@@ -69,6 +70,8 @@ class Agent:
         """The warning of the last verdict, for the agent's report."""
         self._refresh_at = self._list_at = 0.0
         """When the unit files and systemd's list of units are next examined."""
+        self._is_reloading = False
+        """The reload has been logged, and the files that the successor needs are being read."""
         if self.fences or self.tenure.is_fenced:
             host.raise_priority()
 
@@ -150,21 +153,28 @@ class Agent:
         """Raise Interrupt if `systemctl reload` is pending and can be done without a gap now.
 
         Nothing renews the lease until the successor has started. The agents of a host therefore
-        take turns, because many that start together on one core would be too slow."""
+        take turns, because many that start together on one core would be too slow. For the same
+        reason, the reload is postponed while a file system hangs."""
         host = self.host
         if host.must_reload and self.tenure.is_fresh and host.turns.take(RELOAD):
-            if not self.tenure.prepare_successor():
+            if not self._is_reloading:
+                self._is_reloading = True
+                host.log("reloading: re-executing the agent without interrupting the service")
+                host.etc.start(self._read_startup_files)
+            if not (host.settle() and self.tenure.prepare_successor()):
                 host.turns.release(RELOAD)
                 return
             if self._check is not None:
                 self._check.reset()  # this ends its probe
             self.runner.external.poll("")  # this ends its inspection
-            host.log("reloading: re-executing the agent without interrupting the service")
             raise Interrupt(Event.RELOADED)
+
+    def _read_startup_files(self) -> object:
+        return text_of(__file__), self.files.members(), self.host.settings(self.name)
 
     def find_set(self, wait: Wait) -> Verdict:
         """Rediscover the set, and adapt the lease margins and the health check to its units."""
-        verdict = self.runner.refresh(wait).tolerated(self.files)
+        verdict = self.runner.refresh(wait)
         if verdict.refusal is None and verdict.warning not in {"", self._about_set}:
             self.host.log(f"<4>{verdict.warning}")
         self._about_set = verdict.warning
@@ -208,8 +218,11 @@ class Agent:
         if self.tenure.must_kill:
             self.tenure.forbid()
         if self.tenure.must_kill or self.host.now() >= kill_at:
-            self._stopper.kill()
+            self._kill()
         self.tenure.pause()
+
+    def _kill(self) -> None:
+        self._stopper.kill(self.tenure.margins.tick_s / 4)
 
     def stop(self, seconds: float = math.inf) -> None:
         """Stop the set, and return only when nothing of it is left.
@@ -223,7 +236,7 @@ class Agent:
         kill_at, stuck_at = self.host.now() + seconds, math.inf
         self._stopper.prepare_stop()
         if self.tenure.must_kill:  # starting systemctl may take longer than the lease has left
-            self._stopper.kill()
+            self._kill()
 
         def wait() -> None:
             if self.tenure.has_lock and not self.tenure.must_stop:  # else there may be no quorum
@@ -234,9 +247,8 @@ class Agent:
             again = self.host.now()
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
-                self.host.report_status(
-                    queue_status := f"{Status.STUCK}{' and '.join(map(self._with_users, left))}"
-                )
+                units = " and ".join(self._with_users(each, wait) for each in left)
+                self.host.report_status(queue_status := f"{Status.STUCK}{units}")
                 if not self.tenure.must_stop:
                     self.publish_status(queue_status)
                 again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
@@ -244,6 +256,9 @@ class Agent:
                 wait()
         self.tenure.stopped()
 
-    def _with_users(self, unit: str) -> str:
-        users = self.host.users_of(f"/{unescaped(unit)}") if unit.endswith(".mount") else []
+    def _with_users(self, unit: str, wait: Wait) -> str:
+        host, users = self.host, []
+        if unit.endswith(".mount"):
+            with suppress(OSError):
+                users = host.proc.call(lambda: host.users_of(f"/{unescaped(unit)}"), wait)
         return clean(f"{unit} (used by {', '.join(users)})") if users else unit

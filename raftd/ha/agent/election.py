@@ -1,6 +1,6 @@
 """`Election`: the agent's main loop, which drives the state machine in states.py.
 
-service.py implements the states from CLAIMING to RESTARTING. This module implements all others.
+holder.py implements the states from CLAIMING to RESTARTING. This module implements all others.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ PATIENCE_S = 10.0
 """How long a set that is already running when the agent starts may wait for the lock."""
 HANDOVER_S = 0.05
 """How often a former holder checks whether its successor has started the set."""
+LEVEL_S = 5.0
+"""A new cluster accepts a short TTL only after applying its feature level, within this time."""
 REFUSED_S = 3600.0
 """A refused set that never had the lock is stopped immediately, but killed only after this time."""
 
@@ -46,6 +48,8 @@ class Election:
         """The most recent interrupt. In STOPPING, it is the reason for the stop."""
         self._refusal: Failure | None = None
         """The error that `run` raises after the set has stopped."""
+        self._unreachable_at = -math.inf
+        """When the cluster last failed to respond to a request for the lock."""
         self._is_elected = True
         """False once the agent has finished, if it is not enabled and has no hold."""
 
@@ -168,8 +172,10 @@ class Election:
         try:
             self._tenure.join(self._agent.queue_status)
         except Invalid as error:
-            raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
+            if self._host.now() >= self._unreachable_at + LEVEL_S:
+                raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
+            self._unreachable_at = self._host.now()
             self._host.report_status(f"cannot request the lock: {error}")
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None

@@ -7,6 +7,8 @@ import os
 import sys
 from contextlib import suppress
 
+from raftd.client.discovery import prefer_system_nodes
+from raftd.client.errors import NoDaemon, NotAdmitted
 from raftd.ha.agent import eligibility
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
@@ -21,6 +23,7 @@ from raftd.ha.local import settings
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import elected_name
+from raftd.memory_lock import lock_memory
 
 _ELIGIBILITY = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
@@ -30,7 +33,6 @@ _TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
 
 def main(unit: str) -> int:
     """Run `raftctl elect UNIT`, and return the exit status."""
-    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     try:
         run_agent(elected_name(unit), None, None)
     except Failure as failure:
@@ -42,6 +44,7 @@ def main(unit: str) -> int:
 
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
     """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
+    prefer_system_nodes()
     # If the file is invalid, a holder continues with the times and the fence of its lease.
     saved_lease, problem = Files(name).load_lease(), None
     chosen = settings.Settings()
@@ -56,6 +59,8 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     agent = Agent(chosen, queue, Host(), Files(name))
     agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
     agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
+    if warning := lock_memory():
+        agent.host.log(f"<5>{warning}")
     if only_stops:
         Election(agent).finish()
     else:
@@ -79,8 +84,5 @@ def _execute_again(host: Host) -> None:
 
 def _check_nodes(node: str | None, socket: str | None) -> None:
     """Raise Failure if several nodes run here and none was chosen. Having no node yet is valid."""
-    try:
-        discovery.find(node, socket)
-    except Failure as failure:
-        if failure.code == ExitCode.USAGE:
-            raise
+    with suppress(NoDaemon, NotAdmitted):
+        discovery.choose(node, socket)

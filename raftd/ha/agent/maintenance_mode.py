@@ -59,8 +59,7 @@ class MaintenanceMode:
         is_own = hold.node == queue.own(place).node
         self.lease = hold.lease if is_own else 0
         if tenure.hold not in {None, self.lease}:  # it was ended by force
-            tenure.doubt()
-            self._tenure.save_hold(None)
+            tenure.abandon_hold()
             tenure.renew()
         if item is None or item.lease != hold.lease:
             return
@@ -111,8 +110,7 @@ class MaintenanceMode:
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
         elif tenure.may_be_running:  # stop first
-            tenure.doubt()
-            tenure.save_hold(None)
+            tenure.abandon_hold()
             return
         else:
             tenure.save_hold(None)

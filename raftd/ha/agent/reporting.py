@@ -10,6 +10,7 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
 from raftd.ha.agent.tenure import Tenure
+from raftd.ha.base.background import Examination
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.base.plain_files import text_of
@@ -24,6 +25,8 @@ from raftd.workloads.services import agent_of
 
 POLL_S = 2.0
 """How often the settings file is read, and a failed write is retried."""
+HUNG_S = 10.0
+"""A file system that has not responded for this long is reported."""
 _PHASES = {
     State.WAITING: agents.WAITING,
     State.CLAIMING: agents.CLAIMING,
@@ -49,11 +52,11 @@ class Reporting:
         self._files = files
         self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
-        self._about_file = ""
+        self._about_file = Examination(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
         self._published: tuple[int, Report] | None = None
         """The lease and the report of the last successful write."""
-        self._read_at = self._retry_at = 0.0
+        self._retry_at = 0.0
 
     def publish(
         self, state: State, runner: Runner, blockers: StartBlockers, failure: str, warning: str
@@ -61,8 +64,7 @@ class Reporting:
         place, now = self._tenure.place, self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
-        if now >= self._read_at:
-            self._read_at, self._about_file = now + POLL_S, self._compare_file()
+        warning = self._hang() or self._about_file.poll(now, self._compare_file) or warning
         ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
         is_running = state is State.RUNNING
         runner.external.poll(runner.root.since if is_running else "")
@@ -70,7 +72,7 @@ class Reporting:
             phase=_PHASES[state],
             units=tuple(runner.comparable),
             obstacles=blockers.in_files if is_running else blockers.found,
-            settings=self._about_file or warning or (self._about_set(runner) if is_running else ""),
+            settings=warning or (self._about_set(runner) if is_running else ""),
             conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
             fence=self._fence(state, blockers),
             reset_ms=self._reset_ms,
@@ -90,8 +92,14 @@ class Reporting:
             self._published, self._retry_at = None, self._host.now() + POLL_S
         else:
             self._published = (place.lease, report)
-            if self._reset_ms:
-                self._files.forget_reset()
+            if self._reset_ms and not self._host.etc.hangs():
+                self._host.etc.start(self._files.forget_reset)
+
+    def _hang(self) -> str:
+        for what, each in (("its settings", self._host.etc), ("its programs", self._host.programs)):
+            if each.hangs(HUNG_S):
+                return f"the state of {what} is unknown, because a file system does not respond"
+        return ""
 
     def _compare_file(self) -> str:
         name = self._queue.unit

@@ -7,6 +7,7 @@ start it, because the agent may be wrong about a program that a unit installs fo
 
 from __future__ import annotations
 
+import ipaddress
 import os
 import re
 import socket
@@ -15,6 +16,7 @@ from contextlib import suppress
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
+from raftd.ha.base.background import Examination
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local.dependencies import required, unloadable
@@ -64,7 +66,11 @@ class StartBlockers:
         """The name of the cluster member that has each IP address. None until the node responds."""
         self._resolved: dict[str, list[str]] = {}
         self._poll_at = self._members_at = 0.0
-        self._missing: list[str] = []
+        self._missing = Examination[list[str]](host.programs, POLL_S, [])
+        self._scripts: dict[str, str] = {}
+        """The text of each local script, as it was last read."""
+        self._is_behind = False
+        """The scripts could not be read, because their file system hung."""
         self._addresses: list[str] = []
         """The units of the addresses whose links are watched."""
         self._plain_mounts: list[str] = []
@@ -122,7 +128,7 @@ class StartBlockers:
     @property
     def in_files(self) -> tuple[str, ...]:
         """The blockers that `check_files` has found. A holder only reports them."""
-        return (*self._unloadable, *(f"{each} is missing" for each in self._missing))
+        return (*self._unloadable, *(f"{each} is missing" for each in self._missing.known))
 
     @property
     def failure(self) -> str:
@@ -132,19 +138,22 @@ class StartBlockers:
             if state == "failed":
                 return f"has failed ({text})"
         failed = {name for name, unit in self._runner.units.items() if unit.state == "failed"}
-        lacking = [each for each in self._missing if failed.intersection(self._programs[each])]
+        lacking = [each for each in self._missing.known if failed & {*self._programs[each]}]
         return f"has failed ({lacking[0]} is missing)" if lacking else ""
 
     def check_files(self, wait: Wait) -> None:
-        if self._generation != self._runner.generation:
+        can_catch_up = self._is_behind and not self._host.programs.is_busy
+        if can_catch_up or self._generation != self._runner.generation:
             self._read_units(wait)
+        self._missing.poll(self._host.now(), lambda: self._lacking(self._programs))
         if self._host.now() >= self._poll_at:
             self._poll_at = self._host.now() + POLL_S
-            programs = sorted(self._programs)
-            self._missing = [each for each in programs if self._files.lacks(each, self._elsewhere)]
             # A mount by label or UUID reveals its device only while it is mounted.
             for path in self._files.drbd_mounts() if self._plain_mounts else ():
                 self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
+
+    def _lacking(self, programs: Collection[str]) -> list[str]:
+        return [each for each in sorted(programs) if self._files.lacks(each, self._elsewhere)]
 
     def _read_units(self, wait: Wait) -> None:
         """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
@@ -166,8 +175,9 @@ class StartBlockers:
         graph.load(mounts)
         mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
         self._elsewhere = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
-        own = [name for name in services if name in runner.units]
-        runner.external.read(runner.members, {name: self._commands_in(shown[name]) for name in own})
+        own = {name: _COMMAND.findall(shown[name]) for name in services if name in runner.units}
+        missing = self._examine(programs, [row[0] for rows in own.values() for row in rows], wait)
+        runner.external.read(runner.members, {name: self._texts(own[name]) for name in own})
         self._unloadable = [
             unloadable(name, load) for name, load in loads.items() if load != "loaded"
         ]
@@ -176,6 +186,7 @@ class StartBlockers:
         self.foreign_disks = {n for n in plain if any(e.startswith(_DRBD) for e in graph[n].pulls)}
         self._addresses = _unprepared_addresses(graph, started)
         self._programs, self._generation, self._poll_at = programs, generation, 0.0
+        self._missing.reset(missing)
 
     def _show_commands(self, service: str, wait: Wait) -> str:
         """Return a service's commands as `systemctl show` prints them. Each service needs its own
@@ -183,13 +194,22 @@ class StartBlockers:
         names = ",".join(("Id", "ExecStartPre", "ExecStart", *_OTHER_FILES))
         return Systemctl(self._host).query(wait, "show", f"--property={names}", "--", service)
 
-    def _commands_in(self, shown: str) -> list[str]:
-        """Return a service's command lines, and the text of those that are local scripts. Reading
+    def _examine(self, programs: Collection[str], paths: list[str], wait: Wait) -> list[str]:
+        """Return the missing programs, and read those of `paths` that are local scripts. Reading
         a script on one of the set's mounts could trigger an automount, or wait for a lost disk."""
-        found = _COMMAND.findall(shown)
-        unread = (*_PACKAGED, *(f"{each}/" for each in self._elsewhere))
-        paths = [path for path, *_ in found if path[0] == "/" and not path.startswith(unread)]
-        return [*(line for _, line, _ in found), *map(self._host.script, paths)]
+        host, unread = self._host, (*_PACKAGED, *(f"{each}/" for each in self._elsewhere))
+        paths = [path for path in paths if path[0] == "/" and not path.startswith(unread)]
+        missing, self._is_behind = [each for each in self._missing.known if each in programs], True
+        with suppress(OSError):
+            missing, self._scripts = host.programs.call(
+                lambda: (self._lacking(programs), {each: host.script(each) for each in paths}), wait
+            )
+            self._is_behind = False
+        return missing
+
+    def _texts(self, commands: list[tuple[str, str, str]]) -> list[str]:
+        """Return a service's command lines, and the text of their scripts."""
+        return [text for path, line, _ in commands for text in (line, self._scripts.get(path, ""))]
 
     def _read_members(self, wait: Wait) -> None:
         with suppress(CallFailed):
@@ -203,8 +223,6 @@ class StartBlockers:
 
     def _resolve(self, hosts: Collection[str], wait: Wait) -> dict[str, list[str]]:
         """Resolve host names to IP addresses. A child process does that, because it may hang."""
-        import ipaddress  # noqa: PLC0415 - only sets with an address need it
-
         found: dict[str, list[str]] = {each: [] for each in hosts}
         for each in hosts:
             with suppress(ValueError):
@@ -230,7 +248,7 @@ def _programs_in(shown: str) -> list[str]:
 def _look_up(names: Sequence[str]) -> None:
     for name in names:
         with suppress(OSError, UnicodeError):
-            for *_, address in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM):
+            for *_, address in socket.getaddrinfo(name.encode(), None, type=socket.SOCK_STREAM):
                 os.write(2, f"{name} {address[0]}\n".encode())
 
 

@@ -90,6 +90,7 @@ class Tenure:
     def follow_set(self, units: Collection[str]) -> None:
         """Adapt the margins to the set's units. A set of addresses that gains a service keeps its
         lease, but must begin to stop earlier."""
+        self._units = units
         self.choice.follow_set(units)
         self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
         if self.place is not None:
@@ -109,7 +110,7 @@ class Tenure:
             self._apply(Change.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
             # A held address can outlive its lease, and an old process does not enforce a deadline.
-            falls_back = bool(self.hold) and self._files.runs_earlier_release()
+            falls_back = bool(self.hold) and self._files.runs_earlier_release(self._units)
             self.place, self.margins = self.choice.join(state, falls_back=falls_back)
             self.lease = self.place.lease
             self._apply(Change.JOINED)
@@ -264,17 +265,24 @@ class Tenure:
 
     def save_hold(self, lease: int | None) -> None:
         """Begin a hold with this lease, or end the hold. Raises OSError."""
-        if lease == self.hold == self._files.hold():
-            return
         if lease:  # the deadline is suspended first, so that the disk may take its time
+            self._set_hold(lease)
+        self._host.etc.call(lambda: self._files.save_hold(lease), self.pause)
+        self._set_hold(lease)
+
+    def abandon_hold(self) -> None:
+        """End a hold without inheriting its locks. The set's stop does not wait for the disk."""
+        self.doubt()
+        if self.hold:
+            self._host.etc.start(lambda: self._files.save_hold(None))
+            self._set_hold(None)
+
+    def _set_hold(self, lease: int | None) -> None:
+        if lease != self.hold:
             self.hold = lease
-            self._apply(Change.HOLD_BEGUN)
-        self._save()
-        self.feed()
-        self._files.save_hold(lease)
-        if not lease:
-            self.hold = None
-            self._apply(Change.HOLD_ENDED)
+            self._apply(Change.HOLD_BEGUN if lease else Change.HOLD_ENDED)
+            self._save()
+            self._files.mark_held(is_held=bool(lease))
 
     def inherit(self) -> None:
         """End a hold whose locks pass to this host's own lease. Raises OSError."""

@@ -39,10 +39,11 @@ class Worker:
         self._backlog.append(work)
         _signal(self._has_work)
 
-    def join(self, seconds: float) -> None:
-        """Wait until the backlog is empty, but at most for `seconds`."""
+    def join(self, seconds: float) -> bool:
+        """Wait up to `seconds` for the backlog to empty, and return whether it has."""
         while self._backlog and self._has_finished.acquire(timeout=seconds):
             pass
+        return not self._backlog
 
     def _run(self) -> None:
         while self._has_work.acquire():

@@ -21,6 +21,17 @@ _ELSEWHERE = (
 
 def find(node: str | None, socket: str | None) -> str:
     """Return the path of the daemon's socket. Raises Failure if there is none, or more than one."""
+    try:
+        return choose(node, socket)
+    except NotAdmitted as error:
+        message = f"not permitted: cannot access {error.path}; run raftctl as root"
+        raise Failure(message, ExitCode.NOT_PERMITTED) from None
+    except NoDaemon:
+        raise _nothing_runs(node) from None
+
+
+def choose(node: str | None, socket: str | None) -> str:
+    """Like `find`, but raise NoDaemon or NotAdmitted instead of asking systemd for the cause."""
     if socket == "":
         raise Failure("--socket '': specify a socket path, or omit the option", ExitCode.USAGE)
     try:
@@ -29,11 +40,6 @@ def find(node: str | None, socket: str | None) -> str:
         raise Failure(f"--node {error}", ExitCode.USAGE) from None
     except SeveralDaemons as error:
         raise Failure(_say_which(node, error), ExitCode.USAGE) from None
-    except NotAdmitted as error:
-        message = f"not permitted: cannot access {error.path}; run raftctl as root"
-        raise Failure(message, ExitCode.NOT_PERMITTED) from None
-    except NoDaemon:
-        raise _nothing_runs(node) from None
 
 
 def is_fresh() -> bool:

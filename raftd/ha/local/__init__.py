@@ -1,11 +1,13 @@
 """The sets of this host. Nothing here knows about the cluster.
 
 * **The set.** `runner` finds, starts and watches the units, and `dependencies` finds what they
-  require. `admission` refuses unsafe sets. `settings` reads the unit's TOML file.
+  require. `admission` refuses unsafe sets. `settings` reads the unit's TOML file, and `set_files`
+  reads and saves the sets without blocking.
 * **Stopping.** `stopper` stops or kills the set, and `stop_order` resolves deadlocks at shutdown.
 * **Containers.** `clients` finds commands such as `docker run`, and `external_workloads` checks
   that their containers stop with the set.
 * **Health.** `check` runs the health check, and `crashes` detects crash loops.
-* **The host.** `host` wraps the clock, signals and child processes, and `systemctl` calls systemd.
-  `files` manages the files in /run and /etc. `turns` serializes the agents' expensive work.
+* **The host.** `host` wraps the clock, signals and threads, `command` runs child processes, and
+  `systemctl` calls systemd. `files` manages the files in /run and /etc. `turns` serializes the
+  agents' expensive work.
 """

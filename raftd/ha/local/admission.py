@@ -45,10 +45,10 @@ class Verdict(NamedTuple):
     """The warning that remains when `tolerated` withdraws the refusal. It is set only if the sole
     reason for the refusal is that units of the set are enabled."""
 
-    def tolerated(self, files: Files) -> Verdict:
+    def tolerated(self, *, is_enabled: bool) -> Verdict:
         """Accept enabled units if the agent is enabled too. The generator then guards the set from
         boot on, so systemd skips their start. Deployment tools enable services routinely."""
-        return self._replace(refusal=None) if self.at_boot and files.is_enabled() else self
+        return self._replace(refusal=None) if self.at_boot and is_enabled else self
 
     @property
     def warning(self) -> str:

@@ -6,17 +6,22 @@ Each probe runs in a separate process, so even a hanging name lookup cannot dela
 from __future__ import annotations
 
 import os
+import re
 import socket
 from collections.abc import Callable
 from typing import BinaryIO, cast
+from urllib.parse import urlsplit
 
 from raftd.ha.base.text import clean, cut
-from raftd.ha.local.host import Command, Host
+from raftd.ha.local.command import Command
+from raftd.ha.local.host import Host
 from raftd.ha.local.settings import CheckSettings
 
 _LONGEST_LINE = 65_536
 _FIRST_INTERVAL_S = 0.5
 """The longest probe interval in the grace period, so that a long interval does not delay a move."""
+_CREDENTIAL = r"""(?:[:=]|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
+"""Finds the parts of a command that could be a password."""
 
 
 class Check:
@@ -57,12 +62,18 @@ class Check:
                 self._probe, self._began = self._host.fork(self._work), now
         elif probe.has_exited():
             said = probe.close().strip().rpartition("\n")[2] or probe.problem
-            self._count_result("" if probe.status == 0 else said or f"status {probe.status}")
+            if probe.status == 0:
+                self._count_result("")
+            elif self.settings.kind == "command" or not said:
+                self._count_result(f"status {probe.status}", said)
+            else:
+                self._count_result(said)
         elif now >= self._began + self.settings.timeout_s:
             probe.close()
             self._count_result(f"no answer in {self.settings.timeout_s:g} s")
 
-    def _count_result(self, problem: str) -> None:
+    def _count_result(self, problem: str, output: str = "") -> None:
+        """Count a probe. A command's `output` may be secret, so only the journal receives it."""
         self._probe = None
         self._due = self._began + self.settings.interval_s
         if not problem:
@@ -71,7 +82,10 @@ class Check:
             self._count += 1
             if self._count == self.settings.failures:
                 self.failure = cut(clean(problem), 100, "...")
-                self._host.log(f"health check failed: {self.failure}")
+                for secret in sorted(re.findall(_CREDENTIAL, self.settings.target), key=len)[::-1]:
+                    output = output.replace(secret, "***")
+                output = output and f": {cut(clean(output), 200, '...')}"
+                self._host.log(f"health check failed: {self.failure}{output}")
         else:
             self._due = min(self._due, self._began + _FIRST_INTERVAL_S)
 
@@ -79,8 +93,7 @@ class Check:
 def _probe(kind: str, target: str, *, verify: bool) -> Callable[[], object]:
     """Return a probe to run in a child process. It raises or exits nonzero if the check fails."""
     if kind == "command":
-        environment = {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"}
-        return lambda: os.execve("/bin/sh", ["sh", "-c", target], environment)  # noqa: S606
+        return lambda: os.execv("/bin/sh", ["sh", "-c", target])  # noqa: S606
     if kind == "tcp":
         host, _, port = target.rpartition(":")
         return lambda: _connect(host.strip("[]"), int(port)).close()
@@ -94,8 +107,6 @@ def _connect(host: str, port: int) -> socket.socket:
 
 def _http_probe(target: str, *, verify: bool) -> Callable[[], None]:
     """Return a probe that reads only the HTTP status. http.client would cost each agent 3 MiB."""
-    from urllib.parse import urlsplit  # noqa: PLC0415 - only for such checks
-
     url = urlsplit(target)
     host, is_encrypted = url.hostname or "", url.scheme == "https"
     encrypt = _encryption(host, verify=verify) if is_encrypted else lambda connection: connection
@@ -137,7 +148,7 @@ def _encryption(host: str, *, verify: bool) -> Callable[[socket.socket], socket.
         if not verify:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         try:
-            return context.wrap_socket(connection, server_hostname=host)
+            return context.wrap_socket(connection, server_hostname=host.encode())
         except ssl.SSLCertVerificationError as error:
             raise OSError(f"{error.verify_message.rstrip('.')}; verify = false allows it") from None
 

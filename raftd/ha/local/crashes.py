@@ -13,7 +13,8 @@ import math
 import os
 from collections.abc import Sequence
 
-from raftd.ha.local.host import Command, Host
+from raftd.ha.local.command import Command
+from raftd.ha.local.host import Host
 from raftd.ha.local.settings import CrashLimit
 from raftd.quantities import duration
 

@@ -13,7 +13,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from raftd.ha.base.text import clean
 from raftd.ha.local.clients import Client, clients_in
-from raftd.ha.local.host import Command, Host
+from raftd.ha.local.command import Command
+from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import Unit
 from raftd.ha.systemd.unit_set import SetUnit, external_slices
 

@@ -11,6 +11,7 @@
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent manages the set.
 /run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
+/run/raftd-elect/sets.lock      Locked while a set is saved. Only root can open it.
 /run/raftd-elect/*.news         Results of queries that all agents share: see `SharedQueries`.
 /etc/raftd/elected/NAME.set     A line for each unit: the fields of `SetUnit`. From this, the
                                 generator in packaging/ creates the guards, also at boot.
@@ -18,7 +19,8 @@
                                 with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 
-The last three are in /etc because generators run before a separate /var is mounted.
+The last three are in /etc because generators run before a separate /var is mounted. A running
+agent uses them and the unit files only through `Host.etc`, because their file system may hang.
 raftd.ha.fence.files describes the files that the agent shares with the watchdog daemon.
 """
 
@@ -30,7 +32,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
@@ -136,7 +138,7 @@ class Files(FenceFiles):
     def retire(self) -> bool:
         """Clean up when the agent exits. Return whether the unit is still elected on this host."""
         remove(f"{self._permit}.agent")
-        if self.hold() is not None:
+        if self._is_held:
             return True
         self._unlink(self._addresses)
         remove(f"{self._permit}.lease")
@@ -164,16 +166,17 @@ class Files(FenceFiles):
         return next(iter(numbers_in(self._hold)), None)
 
     def save_hold(self, lease: int | None) -> None:
+        if lease == self.hold():
+            return
         if lease is None:
             remove(self._hold)
         else:
-            self._mark_held(is_held=True)  # first, because the disk may be slow
             self._replace(self._hold, f"{lease}\n", sync=True)
         with self._directory() as directory:
             os.fsync(directory)
-        self._mark_held(is_held=lease is not None)
 
-    def _mark_held(self, *, is_held: bool) -> None:
+    def mark_held(self, *, is_held: bool) -> None:
+        """Tell the set's addresses whether their deadline is suspended."""
         self._is_held = is_held
         if (saved_lease := self.load_lease()) is not None:
             self.save_lease(saved_lease, permits=self.permits())
@@ -195,20 +198,25 @@ class Files(FenceFiles):
         """Return the elected units of this host whose sets contain `unit`."""
         return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
 
-    def save(self, members: Sequence[SetUnit], others: dict[str, list[SetUnit]]) -> bool:
-        """Save the set. Return False without saving if the other sets no longer equal `others`."""
+    def follow_set(self, members: Sequence[SetUnit]) -> None:
+        """Publish the deadline to the addresses among these members, from the next `save_lease`."""
         former, self._addresses = self._addresses, _addresses_in(members)
         self._unlink(former - self._addresses)
+
+    def save(self, members: Sequence[SetUnit], others: dict[str, list[SetUnit]]) -> bool:
+        """Save the set. Return False if it must be validated again, because the other sets no
+        longer equal `others`."""
         path = f"{self._saved}/{self._name}.set"
         text = "".join(f"{m.name} {m.role} {m.starts:d} {m.group}\n" for m in members)
         if text and text == text_of(path):
             return True
-        with self._directory() as directory:
-            fcntl.flock(directory, fcntl.LOCK_EX)
+        os.makedirs(self._run, exist_ok=True)
+        with open(os.open(f"{self._run}/sets.lock", os.O_RDONLY | os.O_CREAT, 0o600), "rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
             if self.other_sets() != others:
                 return False
-            self._replace(path, text, sync=False)  # a slow disk must not delay a holder
-        return True
+            self._replace(path, text, sync=False)
+            return self.other_sets() == others  # agents of 0.4.0 and earlier do not take this lock
 
     def save_users(self, users: dict[str, str]) -> None:
         path = f"{self._saved}/{self._name}.users"
@@ -249,10 +257,9 @@ class Files(FenceFiles):
         directories in `elsewhere`, whose content may be different when the unit starts."""
         paths = [program] if program.startswith("/") else [f"{d}/{program}" for d in _PROGRAMS]
         unknown = tuple(f"{each}/" for each in elsewhere)
-        if any(each.startswith(unknown) for each in paths):
+        if any(each.startswith(unknown) or os.path.exists(each) for each in paths):
             return False
-        real = [os.path.realpath(each) for each in paths]
-        return not any(each.startswith(unknown) or os.path.exists(each) for each in real)
+        return not any(os.path.realpath(each).startswith(unknown) for each in paths)
 
     def disk(self, unit: str) -> tuple[str, str]:
         """Return the state of the copy behind raftd-disk@NAME (see raftd.workloads.disks), and a
@@ -300,9 +307,9 @@ class Files(FenceFiles):
             return os.readlink(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}")
         return ""
 
-    def runs_earlier_release(self) -> bool:
-        """Return whether a unit of the set has been running since before this version."""
-        return any(0 < self._start_ns(each.name) < _INSTALLED_NS for each in self.members())
+    def runs_earlier_release(self, units: Collection[str] = ()) -> bool:
+        """Return whether one of the units has been running since before this version."""
+        return any(0 < self._start_ns(each) < _INSTALLED_NS for each in units)
 
     def _start_ns(self, unit: str) -> int:
         with suppress(OSError):

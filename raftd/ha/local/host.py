@@ -1,18 +1,27 @@
-"""`Host`: the clock, signals, child processes and control groups. Only `pause` waits."""
+"""`Host`: the clock, signals, child processes and control groups. Only `pause` waits.
+
+The main thread keeps the lease's deadline, so it uses only /run, /proc and /sys. All other files,
+including those of `settings` and `script`, are read and written through a `Background`.
+"""
 
 from __future__ import annotations
 
+import atexit
 import os
 import signal
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
 from raftd.client.leases import boot_time
+from raftd.ha.address.interface import problem_with, withdraw
 from raftd.ha.base import notify as systemd
+from raftd.ha.base.background import Background
+from raftd.ha.base.log import Log
 from raftd.ha.base.plain_files import overwrite, remove, text_of
+from raftd.ha.local.command import Command, SystemctlCommand
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
-from raftd.ha.systemd.processes import Escaped, Groups, stop_commands, users_of
+from raftd.ha.systemd.processes import Escaped, Groups, stop_commands, users_of, with_descendants
 from raftd.ha.systemd.unit import ADDRESS, unescaped
 
 WATCHDOG_S = 8.0
@@ -20,95 +29,10 @@ WATCHDOG_S = 8.0
 _STOP = {signal.SIGTERM, signal.SIGINT}
 _SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP, signal.SIGURG}
 _FENCED_NICENESS = -15
-_MOST_BYTES = 1 << 24
+_FLUSH_S, _SETTLE_S = 1.0, 0.02
 _SCRIPT_BYTES = 1 << 16
 _SPARED = "/run/raftd-elect/{}.spared"
 """A line for each service in `ExternalWorkloads.spared`: its name, and 1 or 0."""
-_killed: list[int] = []
-"""Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
-
-
-class Command:
-    """A child process that runs systemctl with the given arguments, or a function.
-
-    If the process cannot be started, it counts as having exited without output, and `problem` has
-    the reason."""
-
-    def __init__(self, work: tuple[str, ...] | Callable[[], object]) -> None:
-        self.status: int | None = None
-        self.problem = ""
-        self._pid = 0
-        self._output = _file_in_memory()  # a pipe could fill up
-        try:
-            self._pid = self._fork(work) if callable(work) else self._spawn(work)
-        except OSError as error:
-            self.status = 1
-            self.problem = os.strerror(error.errno or 0)
-            # The attempt may have left a signal pending, which would cut the next pause short.
-            signal.sigtimedwait({signal.SIGCHLD}, 0)
-
-    def _spawn(self, words: tuple[str, ...]) -> int:
-        return os.posix_spawnp(  # subprocess would need 1 MB more, all the time
-            "systemctl",
-            ["systemctl", *words],
-            {key: value for key, value in os.environ.items() if key != "NOTIFY_SOCKET"},
-            file_actions=[(os.POSIX_SPAWN_DUP2, self._output, 1)],
-            setsigmask=(),
-        )
-
-    def _fork(self, work: Callable[[], object]) -> int:
-        if pid := os.fork():
-            return pid
-        status = 1
-        try:
-            os.setsid()
-            os.nice(max(0, -os.nice(0)))  # do not inherit the agent's raised priority
-            signal.pthread_sigmask(signal.SIG_SETMASK, ())
-            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-            os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-            os.dup2(self._output, 2)
-            work()
-            status = 0
-        except Exception as error:
-            os.write(2, str(getattr(error, "strerror", None) or error).encode())
-        finally:
-            os._exit(status)
-
-    def has_exited(self) -> bool:
-        if self.status is None:
-            # The child stays a zombie until `close`, so its PID cannot be reused.
-            flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
-            if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
-                self.status = ended.si_status
-        return self.status is not None
-
-    def close(self) -> str:
-        """Kill the process and its children, and return its output. systemd still completes any
-        job that systemctl has requested."""
-        if self._pid:
-            os.kill(self._pid, signal.SIGKILL)
-            with suppress(ProcessLookupError):
-                os.killpg(self._pid, signal.SIGKILL)
-            _killed[:] = [
-                pid for pid in (*_killed, self._pid) if not os.waitpid(pid, os.WNOHANG)[0]
-            ]
-        if self.status is None:
-            self.status = signal.SIGKILL
-        data = os.pread(self._output, min(os.fstat(self._output).st_size, _MOST_BYTES), 0)
-        os.close(self._output)
-        return data.decode(errors="replace")
-
-
-def _file_in_memory() -> int:
-    if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
-        return os.memfd_create("output")
-    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
-
-
-def address_program() -> Callable[[Sequence[str]], int]:
-    from raftd.ha.address.main import main  # noqa: PLC0415 - only sets with an address need it
-
-    return main
 
 
 class Host:
@@ -121,10 +45,20 @@ class Host:
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         self.must_exit = self.must_reload = False
         self.turns = Turns()
+        self.etc = Background(self.now)
+        """Reads and writes unit files and /etc/raftd."""
+        self.programs = Background(self.now)
+        """Examines the set's programs, which may be on any file system."""
+        self.proc = Background(self.now)
+        """Reads the files in /proc that wait for a lock of another process."""
+        self._log = Log(1)
+        atexit.register(self._log.join, _FLUSH_S)
         self._fed = 0.0
         """When systemd's watchdog was last fed."""
         self._watchdog_s = 0.0
-        self._told = ""
+        self._told = self._systemctl_error = ""
+        self._unsent = ""
+        """The status line that systemd has not received yet."""
         self._killers: dict[str, Command] = {}
         """The last `systemctl kill` for each unit whose control group is not accessible."""
         self._groups = Groups()
@@ -133,6 +67,12 @@ class Host:
     now = staticmethod(boot_time)
     users_of = staticmethod(users_of)
     settings = staticmethod(load)
+
+    def settle(self) -> bool:
+        """Wait briefly for the other threads, and return whether they are idle. An exec would wait
+        for a thread that cannot be killed."""
+        workers = [self._log, *(each.worker for each in (self.etc, self.programs, self.proc))]
+        return all(each.join(_SETTLE_S) for each in workers)
 
     def raise_priority(self) -> None:
         """Raise the agent's priority, so that even on a busy host it can confirm a stop before the
@@ -155,8 +95,9 @@ class Host:
         """Feed systemd's watchdog, and set its timeout. systemd replaces this process unless it
         calls this method again in time."""
         if now or watchdog_s != self._watchdog_s or self.now() >= self._fed + watchdog_s / 5:
-            self._fed, self._watchdog_s = self.now(), watchdog_s
-            _notify(f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1")
+            watchdog = f"WATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1"
+            if _notify(f"{self._unsent}READY=1\n{watchdog}"):
+                self._fed, self._watchdog_s, self._unsent = self.now(), watchdog_s, ""
 
     def report_status(self, status: str) -> None:
         """Show a status in `systemctl status` and log it, unless it is unchanged."""
@@ -166,18 +107,19 @@ class Host:
             self.log(status)
 
     def status(self, line: str) -> None:
-        _notify(f"STATUS={line}")
+        self._unsent = "" if _notify(f"STATUS={line}") else f"STATUS={line}\n"
 
     def log(self, line: str) -> None:
-        with suppress(OSError):
-            print(line, flush=True)
+        self._log.write(line)
 
     def begin(self, *words: str) -> Command:
         """Start systemctl with these arguments, without waiting for it."""
-        command = Command(words)
-        if command.problem:
-            self.report_status(f"cannot run systemctl: {command.problem}")
-        return command
+        return SystemctlCommand(words, self._log_systemctl)
+
+    def _log_systemctl(self, error: str) -> None:
+        if error not in {"", self._systemctl_error}:
+            self.log(f"systemctl: {error}")
+        self._systemctl_error = error
 
     def fork(self, work: Callable[[], object]) -> Command:
         return Command(work)
@@ -192,17 +134,22 @@ class Host:
         if unit.endswith(".slice"):  # a slice consists only of its control group
             return []
         if unit not in self._escaped:
-            self._escaped[unit] = Escaped(self._groups)
+            self._escaped[unit] = Escaped(self._groups, self.proc)
         return self._escaped[unit].find(group, named)
 
     def forget(self, kept: Collection[str]) -> None:
         """Stop tracking the escaped processes of all units except those in `kept`."""
-        self._escaped = {unit: each for unit, each in self._escaped.items() if unit in kept}
+        for unit in self._escaped.keys() - kept:
+            self._escaped.pop(unit).close()
+
+    def may_be_populated(self, group: str) -> bool:
+        """Return whether a control group has processes, or exists but cannot be read."""
+        return self._groups.can_see(group) and self._groups.may_be_populated(group)
 
     def is_empty(self, unit: str, group: str) -> bool:
         """Return True only if the unit certainly has no processes."""
         return self._groups.can_see(group) and not (
-            self.processes(group) or self.escaped(unit, group)
+            self._groups.may_be_populated(group) or self.escaped(unit, group)
         )
 
     def kill(self, unit: str, group: str) -> None:
@@ -218,21 +165,28 @@ class Host:
         if unit in self._killers and self._killers[unit].has_exited():
             self._killers.pop(unit).close()
         if unit not in self._killers:
-            self._killers[unit] = Command(("kill", "--kill-whom=all", "--signal=KILL", unit))
+            self._killers[unit] = self.begin("kill", "--kill-whom=all", "--signal=KILL", unit)
 
     def link_problem(self, unit: str) -> str:
         """Return why the address of this unit cannot be added now, or an empty string."""
-        from raftd.ha.address.interface import problem_with  # noqa: PLC0415 - only with an address
-
         return problem_with(unescaped(unit.removeprefix(ADDRESS)))
 
-    def kill_except_stop_commands(self, unit: str, group: str, *, was_empty: bool) -> None:
-        """Kill a service's own processes. The next call finds those that they fork meanwhile."""
+    def kill_except_stop_commands(
+        self, unit: str, group: str, own: Collection[int] | None, seconds: float, *, was_empty: bool
+    ) -> None:
+        """Kill a service's own processes. The next call finds those that they fork meanwhile.
+
+        If the processes cannot be examined within `seconds`, kill those that are known to be its
+        `own` with their descendants, or all processes if none are known."""
         if not self._groups.can_see(group):
             self.kill(unit, group)
             return
         pids = {*self.escaped(unit, group), *self.processes(group)}
-        _signal(sorted(pids - stop_commands(pids, was_empty=was_empty)), signal.SIGKILL)
+        try:
+            spared = self.proc.attempt(lambda: stop_commands(pids, was_empty=was_empty), seconds)
+        except OSError:
+            spared = set() if own is None else pids - with_descendants(pids.intersection(own))
+        _signal(sorted(pids - spared), signal.SIGKILL)
 
     def kill_except_groups(self, group: str, kept: Collection[str]) -> None:
         """Kill the processes of a slice, except those in the `kept` control groups."""
@@ -270,7 +224,12 @@ class Host:
         """Remove an address without systemd, and return whether it is gone. An address would
         outlive its process if that were only killed."""
         _signal(self.processes(group), signal.SIGTERM)  # or it would add the address again
-        return address_program()(["remove", unescaped(unit.removeprefix(ADDRESS))]) == 0
+        try:
+            withdraw(unescaped(unit.removeprefix(ADDRESS)))
+        except OSError as error:
+            self.report_status(f"cannot remove the address of {unit}: {error.strerror}")
+            return False
+        return True
 
 
 def _signal(pids: Sequence[int], number: int) -> None:
@@ -279,7 +238,9 @@ def _signal(pids: Sequence[int], number: int) -> None:
             os.kill(pid, number)
 
 
-def _notify(message: str) -> None:
-    """Notify systemd. Errors are ignored, because the agent must keep managing the set."""
+def _notify(message: str) -> bool:
+    """Notify systemd without waiting, and return whether the message was sent."""
     with suppress(OSError):
-        systemd.notify(message, timeout_s=0.01)
+        systemd.notify(message, timeout_s=0)
+        return True
+    return False

@@ -8,9 +8,10 @@ from raftd.ha.local.admission import Sets, Verdict, unsaved_sets, validate_set
 from raftd.ha.local.dependencies import failed_dependency
 from raftd.ha.local.external_workloads import ExternalWorkloads
 from raftd.ha.local.files import Files
-from raftd.ha.local.host import Host, address_program
+from raftd.ha.local.host import Host
+from raftd.ha.local.set_files import SetFiles
 from raftd.ha.local.systemctl import CHANGING_S, Systemctl, Wait
-from raftd.ha.systemd.unit import ADDRESS, Unit
+from raftd.ha.systemd.unit import Unit, ip_of
 from raftd.ha.systemd.unit_set import (
     Graph,
     SetUnit,
@@ -38,7 +39,8 @@ class Runner:
         self._host = host
         self._files = files
         self.systemctl = Systemctl(host)
-        self.members = files.members()
+        self._saved = SetFiles(host, files)
+        self.members = self._saved.members
         self.further_locks = further_locks(self.members)
         """The locks that the set needs in addition to the lock of its elected unit."""
         self.external = ExternalWorkloads(name, host)
@@ -48,10 +50,9 @@ class Runner:
         """The names of the set's units in a form that other hosts can compare with their own."""
         self.generation: int | None = None
         """`Files.generation` when the set was last discovered. None forces a new discovery."""
-        self._guards: set[str] = set()
+        self._guards: set[str] | None = None
         """The units that need a start guard: the members, and other users of their mounts."""
         self._follow_at = 0.0
-        self._hints: dict[str, set[str]] = {}
         self._started: set[str] = set()
         """The template instances that were running on this host at the last `is_outdated`."""
         self.invocations: list[str] = []
@@ -77,68 +78,56 @@ class Runner:
 
     def is_outdated(self) -> bool:
         """Return whether the set must be rediscovered, because systemd was reloaded, has started an
-        instance of a template for parts, or has stopped a former member."""
+        instance of a template for parts, or has stopped a former member, or because a disk that
+        hung responds again."""
         started = {each for each in self._files.started() if "@" in each}
         new, self._started = started - self._started - self.units.keys(), started
-        templates = {each for m in self.members for each in self._hints.get(m.name, ())}
+        templates = {each for m in self.members for each in self._saved.hints.get(m.name, ())}
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
             self.generation = None
         has_left = any(self.units[each.name].has_ended for each in self._former)
-        return has_left or self._files.generation() != self.generation
+        can_catch_up = self._saved.is_behind and not self._host.etc.is_busy
+        return has_left or can_catch_up or self._files.generation() != self.generation
 
     def refresh(self, wait: Wait) -> Verdict:
         """Discover the members, save them, and reload systemd if their start guards must change."""
-        files, is_first = self._files, not self.units
-        if (generation := files.generation()) != self.generation:
-            self._hints = files.hints()
-        graph = self.graph(wait, self._hints)
+        files, saved, is_first = self._files, self._saved, not self.units
+        saved.read(wait, generation := files.generation())
+        graph = self.graph(wait, saved.hints)
         graph.load([self._name, *(each.name for each in self.members)])
         while True:
-            saved = files.other_sets()
-            others = {**saved, **unsaved_sets(graph, files)}
+            others = {**saved.others, **unsaved_sets(graph, files)}
             verdict = validate_set(graph, self._name, others, fences=self.fences)
             members, former = verdict.members, []
             if not is_first:
-                members = members or files.members()
+                members = members or saved.members
                 former = self._still_running(members, graph, others)
             members = members + former
             users = mount_users(graph, members)
-            if self._save(members, saved, users):
+            if saved.save(wait, members, users):
                 break
+            saved.read(wait, generation)
         self.comparable = comparable(graph, members)
         names = {each.name for each in members}
         if is_first:
             members = [*members, *verdict.strays]
-        if any(each.name.startswith(ADDRESS) for each in members):
-            address_program()  # there is no time to import it when the lease is about to expire
         units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
         self.members, self.further_locks = members, further_locks(members)
         guards = names.union(users)
-        has_changed = is_first or guards != self._guards
-        self._guards = guards
         self._take(units)
         self._host.forget(self.units)
         self.generation, self._ask_at, self._former = generation, 0.0, former
-        if has_changed and guards != files.guarded():
-            self.systemctl.run(wait, "daemon-reload")
-        return verdict
+        if guards != self._guards and not saved.is_behind:
+            self._guards = guards
+            if guards != files.guarded():
+                self.systemctl.run(wait, "daemon-reload")
+        return verdict.tolerated(is_enabled=saved.is_enabled)
 
     def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
         """Return the addresses that were removed from the unit's file but are still running."""
         known = {each.name for some in (members, *others.values()) for each in some}
         former = [m for m in self.members if m.role == "address" and m.name not in known]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
-
-    def _save(
-        self, members: list[SetUnit], others: dict[str, list[SetUnit]], users: dict[str, str]
-    ) -> bool:
-        try:
-            self._files.register()
-            self._files.save_users(users)
-            return self._files.save(members, others)
-        except OSError as error:
-            self._host.log(f"cannot save the set, so its start guards may be outdated: {error}")
-            return True
 
     # ---- starting and watching
 
@@ -275,6 +264,10 @@ class Runner:
         has_ended = self.units[member.name].has_ended
         return not has_ended or self.has_processes(member.name, member.group)
 
+    def is_used_by_other(self, address: str) -> bool:
+        """Return whether another running unit has the same IP address as the unit `address`."""
+        return ip_of(address) in map(ip_of, self._files.started() - {address})
+
     def has_processes(self, name: str, group: str) -> bool:
         return bool(self._host.processes(group) or self._host.escaped(name, group))
 
@@ -295,5 +288,8 @@ class Runner:
 
     def _take(self, units: dict[str, Unit]) -> None:
         self.units = units
+        # systemd reports the control group only of a running unit. Until then, it is a guess.
+        running = {name: unit.group for name, unit in units.items() if unit.pids or unit.is_active}
+        self.members = [m._replace(group=running.get(m.name, m.group)) for m in self.members]
         for each in self.members:
             self._host.escaped(each.name, each.group, units[each.name].pids)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from raftd.ha.base.background import PATIENCE_S
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
@@ -16,6 +17,8 @@ class Stopper:
     def __init__(self, runner: Runner, host: Host) -> None:
         self._runner = runner
         self._host = host
+        self._own: dict[str, list[int]] = {}
+        """The processes that each spared service had before its stop began."""
 
     def stop(self, wait: Wait) -> list[str]:
         """Make one attempt to stop the set, and return the members that are left.
@@ -28,7 +31,13 @@ class Stopper:
         rest = [each for each in runner.members if runner.is_left(each)]
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
-        return runner.left()
+        return [m.name for m in runner.members if runner.is_left(m) or not self._confirm(m)]
+
+    def _confirm(self, member: SetUnit) -> bool:
+        """Return whether the kernel confirms that nothing is left of a stopped unit."""
+        if member.name.startswith(ADDRESS) and not self._runner.is_used_by_other(member.name):
+            return self._host.remove_address(member.name, member.group)
+        return not self._host.may_be_populated(member.group)
 
     def _may_change_the_set(self, member: SetUnit) -> bool:
         """Return whether this member makes it necessary to rediscover the set during a stop.
@@ -85,12 +94,17 @@ class Stopper:
         runner.external.prepare_stop(
             runner.units, [name for name in active if runner.is_empty(name)]
         )
+        self._own = {
+            name: [*self._host.processes(unit.group), *self._host.escaped(name, unit.group)]
+            for name, unit in runner.units.items()
+            if name in runner.external.spared and unit.is_active
+        }
 
-    def kill(self) -> None:
+    def kill(self, patience_s: float = PATIENCE_S) -> None:
         """Kill the set's processes. This needs neither systemd nor a container engine.
 
         A mount's umount survives, and so does a stop command that nothing can replace. Services
-        with such a command come last, because examining their processes may wait for a disk."""
+        with such a command come last, because examining their processes may take `patience_s`."""
         runner = self._runner
         # The guard does not protect a slice that is still active, and the engine may be about to
         # start a container.
@@ -109,4 +123,7 @@ class Stopper:
                 self._host.remove_address(each.name, each.group)
         for name, _, _, group in kept:
             if name in spared:
-                self._host.kill_except_stop_commands(name, group, was_empty=spared[name])
+                own = self._own.get(name, [] if spared[name] else None)
+                self._host.kill_except_stop_commands(
+                    name, group, own, patience_s, was_empty=spared[name]
+                )

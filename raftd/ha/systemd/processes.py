@@ -1,17 +1,26 @@
-"""Finds the processes of units through /proc and the control groups, without asking systemd."""
+"""Finds the processes of units through /proc and the control groups, without asking systemd.
+
+The files stat, environ and fd of a process wait for its locks, which it can hold while a file
+system hangs. `stop_commands` and `users_of` read such files, so they belong in a `Background`.
+"""
 
 # ruff: noqa: PTH110, PTH112, PTH115, PTH123 - pathlib would cost each agent 0.6 MB
 
 from __future__ import annotations
 
 import os
+import select
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 
+from raftd.ha.base.background import Background
 from raftd.ha.base.plain_files import names_in, text_of
 
 _MOST_USERS = 3
+_MOST_DESCRIPTORS = 512
+"""Further escaped processes are found only through their parents and their scopes."""
+_SCOPE_S = 0.01
 _EXEC_S = 2.0
 """A process that systemd has forked executes its program within this time."""
 
@@ -22,6 +31,21 @@ class Groups:
     def __init__(self) -> None:
         hybrid = "/sys/fs/cgroup/unified"
         self._top = hybrid if os.path.isdir(hybrid) else "/sys/fs/cgroup"
+        self._root = _group(1).rpartition("/init.scope")[0]
+        """systemd's own root, which is not empty in a container without a cgroup namespace."""
+
+    def _path(self, group: str) -> str:
+        """Find a group's directory. Which names systemd escapes depends on its version."""
+        if os.path.isdir(path := f"{self._top}{self._root}{group.removeprefix(self._root)}"):
+            return path
+        path = f"{self._top}{self._root}"
+        for name in group.removeprefix(self._root).split("/")[1:]:
+            path += f"/_{name}" if os.path.isdir(f"{path}/_{name}") else f"/{name}"
+        return path
+
+    def may_be_populated(self, group: str) -> bool:
+        path = self._path(group)
+        return "populated 0" not in text_of(f"{path}/cgroup.events") and os.path.isdir(path)
 
     def can_see(self, group: str) -> bool:
         return bool(group) and os.path.exists(f"{self._top}/cgroup.controllers")
@@ -29,18 +53,18 @@ class Groups:
     def processes(self, group: str) -> list[int]:
         """Return the PIDs in a control group and its descendants."""
         found: list[int] = []
-        for directory, _, _ in os.walk(f"{self._top}{group}") if group else ():
+        for directory, _, _ in os.walk(self._path(group)) if group else ():
             found += [pid for pid in map(int, text_of(f"{directory}/cgroup.procs").split()) if pid]
         return found
 
     def kill(self, group: str) -> None:
         """Kill all processes in a control group. Raises OSError before Linux 5.14."""
-        with open(f"{self._top}{group}/cgroup.kill", "w") as file:
+        with open(f"{self._path(group)}/cgroup.kill", "w") as file:
             file.write("1")
 
     def seal(self, group: str, *, is_sealed: bool) -> None:
         """Forbid or allow new control groups below a group. Each container needs one."""
-        with suppress(OSError), open(f"{self._top}{group}/cgroup.max.depth", "r+") as file:
+        with suppress(OSError), open(f"{self._path(group)}/cgroup.max.depth", "r+") as file:
             file.write("0" if is_sealed else "max")
 
 
@@ -49,34 +73,55 @@ class Escaped:
     `systemd-run --scope`. These are the descendants of its processes, the PIDs that systemd reports
     for it, and all processes in a scope whose oldest process is one of those."""
 
-    def __init__(self, groups: Groups) -> None:
+    def __init__(self, groups: Groups, background: Background) -> None:
         self._groups = groups
-        self._births: dict[int, int | None] = {}
-        """The start time of each known process, which detects the reuse of its PID."""
+        self._background = background
+        self._known: dict[int, int] = {}
+        """A pidfd for each known process, which is not affected by the reuse of its PID."""
         self._scopes: set[str] = set()
 
-    def find(self, group: str, named: Iterable[int] = ()) -> list[int]:
+    def find(self, group: str, named: Collection[int] = ()) -> list[int]:
         """Return the escaped PIDs. `named` are PIDs that systemd has just reported for the unit."""
         inside = set(self._groups.processes(group))
-        known = {pid for pid, birth in self._births.items() if _birth(pid) == birth}
+        known = set(filter(self._track, list(self._known)))
         known.update(named)
         self._scopes = set(filter(self._groups.processes, self._scopes))
-        family = _with_descendants(inside | known)
+        family = with_descendants(inside | known)
         outside = family - inside
-        self._scopes.update(each for each in set(map(_group, outside)) if self._owns(each, family))
+        new = set(map(_group, outside)) - self._scopes
+        self._scopes.update(each for each in new if self._owns(each, family))
         for scope in self._scopes:
             outside.update(self._groups.processes(scope))
-        births = {pid: _birth(pid) for pid in outside | known}
-        self._births = {pid: birth for pid, birth in births.items() if birth is not None}
-        return sorted(self._births.keys() - inside)
+        return sorted(set(filter(self._track, [*named, *outside])) - inside)
+
+    def _track(self, pid: int) -> bool:
+        """Return whether a process is alive, and remember it if it is."""
+        try:
+            handle = self._known.pop(pid, None) or os.pidfd_open(pid)
+        except OSError:
+            return os.path.exists(f"/proc/{pid}")
+        (exits := select.poll()).register(handle, select.POLLIN)
+        if (is_alive := not exits.poll(0)) and handle < _MOST_DESCRIPTORS:
+            self._known[pid] = handle
+        else:
+            os.close(handle)
+        return is_alive
+
+    def close(self) -> None:
+        while self._known:
+            os.close(self._known.popitem()[1])
 
     def _owns(self, group: str, family: set[int]) -> bool:
         """Return whether `group` is a scope whose oldest process belongs to the unit. That excludes
         a login session in which an administrator has started the daemon."""
         if not group.endswith(".scope"):
             return False
-        born = [(_birth(pid), pid) for pid in self._groups.processes(group)]
-        return min((each for each in born if each[0]), default=(0, 0))[1] in family
+        if family.issuperset(pids := self._groups.processes(group)):
+            return bool(pids)
+        with suppress(OSError):  # the next `find` tries again
+            born = self._background.attempt(lambda: [(_birth(pid), pid) for pid in pids], _SCOPE_S)
+            return min((each for each in born if each[0]), default=(0, 0))[1] in family
+        return False
 
 
 def stop_commands(pids: Iterable[int], *, was_empty: bool) -> set[int]:
@@ -95,7 +140,7 @@ def stop_commands(pids: Iterable[int], *, was_empty: bool) -> set[int]:
         is_new = bool(fields) and now < int(fields[19]) / ticks_per_s + _EXEC_S
         if "SERVICE_RESULT" in names or (is_unmarked and (is_new or was_empty)):
             found.add(pid)
-    return _with_descendants(found)
+    return with_descendants(found)
 
 
 def users_of(directory: str) -> list[str]:
@@ -110,7 +155,7 @@ def users_of(directory: str) -> list[str]:
     return found
 
 
-def _with_descendants(pids: set[int]) -> set[int]:
+def with_descendants(pids: set[int]) -> set[int]:
     found, new = set(pids), pids
     while new:
         tasks = [

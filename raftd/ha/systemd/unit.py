@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -41,7 +42,7 @@ class Unit(NamedTuple):
     path: str = ""
     """The unit file."""
     group: str = ""
-    """The control group."""
+    """The control group, without the underscores with which systemd escapes some names."""
     ends_by_itself: bool = False
     """Type=oneshot without RemainAfterExit=."""
     remains: bool = False
@@ -123,11 +124,8 @@ def elected_by(agent: str) -> str:
 def unescaped(name: str) -> str:
     """Return the path that a mount's or an instance's name encodes, without a leading slash."""
     escaped = name.rpartition(".")[0].replace("-", "/").encode()
-    return (
-        escaped.decode("unicode_escape", "replace")
-        .encode("latin-1", "replace")
-        .decode(errors="replace")
-    )
+    text, _ = codecs.unicode_escape_decode(escaped, "replace")  # `decode` would import the codec
+    return text.encode("latin-1", "replace").decode(errors="replace")
 
 
 def address_of(unit: str) -> str:
@@ -171,7 +169,7 @@ def _unit(block: str) -> Unit:
         load=found["LoadState"],
         is_enabled=found["UnitFileState"] in {"enabled", "enabled-runtime"},
         path=found["FragmentPath"],
-        group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
+        group=found["ControlGroup"].replace("/_", "/") or _group(found["Slice"], found["Id"]),
         ends_by_itself=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
         remains=found["RemainAfterExit"] == "yes",
         forks=found["Type"] == "forking",

@@ -150,10 +150,12 @@ def test_a_command_that_cannot_be_started_says_nothing(
     monkeypatch.setenv("PATH", "/nowhere")
     for _ in range(3):
         command = host.begin("show", "app")
-        assert command.has_exited()
+        while not command.has_exited():
+            host.pause(0.01)
         assert command.close() == ""
-        assert signal.SIGCHLD not in signal.sigpending(), "the next pause would end at once"
-    assert capfd.readouterr().out == "cannot run systemctl: No such file or directory\n"
+    while not host.settle():
+        pass
+    assert capfd.readouterr().out == "systemctl: No such file or directory\n"
 
 
 def test_sigterm_ends_a_pause(host: Host) -> None:

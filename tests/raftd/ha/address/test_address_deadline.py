@@ -45,6 +45,7 @@ def files(tmp_path):
     files = real_files(tmp_path)
     assert deadline_in(tmp_path) == math.inf
     files.save(SET, {})
+    files.follow_set(SET)
     files.save_lease(SavedLease(7, 100, SHORT), permits=True)
     return files
 
@@ -58,15 +59,14 @@ def test_the_deadline_is_half_a_tick_before_the_lease_expires(files, tmp_path):
     assert deadline_in(tmp_path) == math.inf
 
 
-def test_a_hold_has_no_deadline_even_while_the_disk_hangs(files, tmp_path, monkeypatch):
-    seen = []
-    monkeypatch.setattr("os.fsync", lambda _: seen.append(deadline_in(tmp_path)))
+def test_a_hold_has_no_deadline_even_before_it_is_on_disk(files, tmp_path):
+    files.mark_held(is_held=True)
+    assert deadline_in(tmp_path) == math.inf
     files.save_hold(9)
-    assert seen == [math.inf] * 2
     successor = real_files(tmp_path)
     successor.save_lease(SavedLease(7, 110, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
-    successor.save_hold(None)
+    successor.mark_held(is_held=False)
     assert deadline_in(tmp_path) == pytest.approx(109.92)
     assert successor.permits()
 
@@ -83,10 +83,10 @@ def test_an_agent_of_an_earlier_release_sets_no_deadline_even_after_a_downgrade(
 def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):
     refused = real_files(tmp_path, ADDRESS)
     refused.save_lease(SavedLease(0, None, SHORT), permits=False)
-    refused.save([], {UNIT: SET})
+    refused.follow_set([])
     refused.retire()
     assert deadline_in(tmp_path) == pytest.approx(99.92)
-    files.save([SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")], {})
+    files.follow_set([SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")])
     files.save_lease(SavedLease(7, 101, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     assert deadline_in(tmp_path, "192.0.2.11/24/br-0") == pytest.approx(100.92)
@@ -103,15 +103,14 @@ class BothFiles(FakeFiles):
     def __init__(self, machine, top):
         super().__init__(machine)
         self._real = real_files(top)
-        self._real.save(SET, {})
+        self._real.follow_set(SET)
 
     def save_lease(self, memory, **options):
         super().save_lease(memory, **options)
         self._real.save_lease(memory, **options)
 
-    def save_hold(self, lease):
-        super().save_hold(lease)
-        self._real.save_hold(lease)
+    def mark_held(self, *, is_held):
+        self._real.mark_held(is_held=is_held)
 
 
 class AddressProcess(Host):

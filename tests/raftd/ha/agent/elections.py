@@ -51,7 +51,12 @@ class Thread:
         self._goes, self._pauses = threading.Lock(), threading.Lock()
         self._goes.acquire()
         self._pauses.acquire()
-        threading.Thread(target=self._run, args=(main,), daemon=True).start()
+        self._thread = threading.Thread(target=self._run, args=(main,), daemon=True)
+        self._thread.start()
+
+    @property
+    def is_current(self) -> bool:
+        return threading.current_thread() is self._thread
 
     def _run(self, main: Callable[[], None]) -> None:
         self._goes.acquire()
@@ -244,6 +249,11 @@ class Machine:
         self.world = world
         self.name = name
         self.process: Process | None = None
+        self.agent: Agent | None = None
+        self.hung: set[str] = set()
+        """Which of the FILE_SYSTEMS do not respond."""
+        self.keeps_address = self.hides_group = False
+        """The kernel does not confirm a stop that systemd has reported."""
         self.elected = world.unit
         self.has_service = world.unit == UNIT
         self.settings = Settings()
@@ -323,7 +333,7 @@ class Machine:
         self.process = Process(self.world, lambda: self._election().finish())
 
     def _election(self, *, must_end: bool = False) -> Election:
-        self.host = FakeHost(self)
+        self.agent, self.host = None, FakeHost(self)
         self.host.must_exit = must_end
         self.watchdog_at = float("inf")
         queue = Queue(self.elected, None, self.name, self.sockets)

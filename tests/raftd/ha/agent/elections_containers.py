@@ -161,7 +161,7 @@ class ContainerHost(FakeHost):
         else:
             super().kill(unit, group)
 
-    def kill_except_stop_commands(self, unit, group, *, was_empty):
+    def kill_except_stop_commands(self, unit, group, own, seconds, *, was_empty):
         machine = self._machine
         machine.client_runs = False
         if not machine.stop_command_runs:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from raftd.ha.base.background import Background
+from raftd.ha.local.command import Command
 from raftd.ha.local.crashes import JournalQuery
 from raftd.ha.local.files import Files
-from raftd.ha.local.host import Command, Host
+from raftd.ha.local.host import Host
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 """If the unit needs it, systemd starts both."""
@@ -12,6 +14,7 @@ UNIT = "app.service"
 TARGET = "app.target"
 """If this is elected, it has the address, and UNIT as a part unless the machine has no service."""
 SHOW_S = 0.02
+FILE_SYSTEMS = ("etc", "programs", "proc")
 
 
 def dawdle(machine, process=None):
@@ -84,6 +87,33 @@ class FakeTurns:
         pass
 
 
+class FakeWorker:
+    """Does its work immediately, unless its `name` is among the file systems that hang."""
+
+    is_working = False
+
+    def __init__(self, hung=(), name=""):
+        self._hung, self._name, self._backlog = hung, name, []
+
+    def submit(self, work):
+        work.__self__._wakes = False
+        self._backlog.append(work)
+        self.join(0)
+
+    def join(self, seconds):
+        while self._backlog and self._name not in self._hung:
+            FakeWorker.is_working = True
+            self._backlog.pop(0)()
+            FakeWorker.is_working = False
+        return not self._backlog
+
+
+def use_disk(machine):
+    is_starting = machine.agent is None
+    is_agent = machine.process is not None and machine.process.is_current
+    assert FakeWorker.is_working or is_starting or not is_agent, "the deadline waits for a disk"
+
+
 class FakeHost(Host):
     def __init__(self, machine):
         self._machine = machine
@@ -91,11 +121,17 @@ class FakeHost(Host):
         self._told = ""
         self.must_exit = self.must_reload = False
         self.turns = FakeTurns()
+        self._log = FakeWorker()
+        self.etc, self.programs, self.proc = (
+            Background(self.now, FakeWorker(machine.hung, each)) for each in FILE_SYSTEMS
+        )
 
     def now(self):
         return self._machine.world.now
 
     def pause(self, seconds):
+        for each in (self.etc, self.programs, self.proc):
+            each.worker.join(0)
         if not seconds:
             return False
         running = self._commands = [each for each in self._commands if not each.has_exited()]
@@ -126,10 +162,14 @@ class FakeHost(Host):
         pass
 
     def settings(self, name):
+        use_disk(self._machine)
         return self._machine.settings
 
     def escaped(self, unit, group, named=()):
         return []
+
+    def may_be_populated(self, group):
+        return self._machine.hides_group
 
     def forget(self, kept):
         pass
@@ -165,6 +205,7 @@ class FakeHost(Host):
 
     def remove_address(self, unit, group):
         self._machine.has_address = False
+        return not self._machine.keeps_address
 
 
 class FakeFiles(Files):
@@ -206,13 +247,14 @@ class FakeFiles(Files):
         return 0
 
     def lacks(self, program, elsewhere):
+        use_disk(self._machine)
         return not self._machine.has_program
 
     def rivals(self, ip):
         return []
 
     def save_users(self, users):
-        pass
+        use_disk(self._machine)
 
     def save_lease(self, saved_lease, *, permits):
         dawdle(self._machine)
@@ -232,19 +274,27 @@ class FakeFiles(Files):
             self._memory = None
         return True
 
+    def mark_held(self, *, is_held):
+        pass
+
     def hold(self):
+        use_disk(self._machine)
         return self._held
 
     def save_hold(self, lease):
+        use_disk(self._machine)
         self._held = lease
 
     def other_sets(self):
+        use_disk(self._machine)
         return {}
 
     def members(self):
+        use_disk(self._machine)
         return self._members or super().members()
 
     def save(self, members, others):
+        use_disk(self._machine)
         self._members = members
         return True
 

@@ -159,7 +159,7 @@ def test_the_default_waits_for_the_feature_level_and_then_for_a_move(three, elec
 @pytest.mark.parametrize(("is_old", "ttl_s"), [(True, 15), (False, ADDRESS_TTL_S)])
 def test_a_held_address_of_an_earlier_release_gets_no_short_lease(world, is_old, ttl_s):
     holder = world["node1"]
-    holder.files.runs_earlier_release = lambda: is_old
+    holder.files.runs_earlier_release = lambda _: is_old
     hold(world, "node1")
     world.run(3)
     holder.stop_elect()

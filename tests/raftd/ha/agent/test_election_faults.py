@@ -17,7 +17,7 @@ from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
-from tests.raftd.ha.agent.elections_host import TARGET
+from tests.raftd.ha.agent.elections_host import FILE_SYSTEMS, TARGET
 from tests.raftd.ha.agent.test_election import NODES, move_request
 from tests.raftd.ha.agent.test_election_addresses import upgrade
 from tests.raftd.ha.agent.test_election_care import FAST, SLOW, USUAL, held, hold, resume, three
@@ -131,8 +131,13 @@ def test_planned_work_and_hanging_disks_never_interrupt_an_address(three, seed):
         for machine in world.machines.values():
             machine.hang(not machine.systemd_hangs)
 
+    def hang_files():
+        for machine in world.machines.values():
+            _hang_files(machine, chance)
+
+    plans = [restart], [reload, restart], [freeze_disks], [hang_systemd], [hang_files, reload]
     for _ in range(12):
-        for work in chance.choice(([restart], [reload, restart], [freeze_disks], [hang_systemd])):
+        for work in chance.choice(plans):
             work()
             world.run(chance.random())
         world.run(chance.uniform(12, 16))
@@ -182,6 +187,7 @@ def _recovers(world):
     """When the faults end, one host runs the unit, says so, and keeps it."""
     for machine in world.machines.values():
         machine.heal()
+        machine.hung.clear()
         machine.can_fork = machine.has_program = True
         machine.files.is_full = False
         machine.stop_s = 0.1
@@ -240,6 +246,7 @@ def _usual_faults(world, machine, chance, *, holds=True):
         reboot,
         machine.reload_elect,
         prefer,
+        lambda: _hang_files(machine, chance),
         lambda: machine.end("signal"),
         lambda: move_request(world, machine.name),
         lambda: world.put(drain, "" if world.get(drain) is None else None),
@@ -247,6 +254,13 @@ def _usual_faults(world, machine, chance, *, holds=True):
         lambda: setattr(machine, "has_leftovers", machine.has_processes),
         lambda: setattr(machine, "has_program", chance.random() < 0.7),
     ]
+
+
+def _hang_files(machine, chance):
+    """Some file systems hang for a while, and the agent has a reason to use them."""
+    machine.hung.update(chance.sample(FILE_SYSTEMS, chance.randint(1, 3)))
+    machine.files.reloads += 1
+    machine.world.at(machine.world.now + chance.choice((1, 5, 25)), machine.hung.clear)
 
 
 def _stalls(machine, chance):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import signal
 import socket
 import ssl
@@ -20,6 +21,7 @@ from raftd.ha.local.host import Host
 from raftd.ha.local.settings import CheckSettings, Settings
 
 TEN, ELEVEN = (f"raftd-address@192.0.2.{each}-24.service" for each in (10, 11))
+SECRET = "Example4711"
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 
@@ -110,6 +112,24 @@ def test_a_wrong_setting_is_named_with_its_file(load, text, words):
         load(text)
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_no_error_quotes_a_check_however_the_file_is_damaged(load, seed):
+    chance, errors = random.Random(seed), []
+    for _ in range(150):
+        key = chance.choice((*settings.CHECK_NAMES, *settings.NAMES, *["http", "command"] * 5))
+        value = chance.choice(("http://a:{}@b/", "ftp://b/?key={}", "db -p{} x")).format(SECRET)
+        text = chance.choice(("", "[check]\n", "[check]\ntcp = 1\n")) + f'{key} = "{value}"\n'
+        for _ in range(chance.randrange(3)):
+            at = chance.randrange(len(text))
+            text = text[:at] + chance.choice(("", text, *'"\n\\=[\u201c')) + text[at + 1 :]
+        try:
+            load(text)
+        except Failure as failure:
+            errors.append(str(failure))
+    assert len(errors) > 100
+    assert [each for each in errors if SECRET in each] == []
+
+
 def test_root_runs_no_command_that_others_could_have_written(load):
     with pytest.raises(Failure, match="writable by non-root users"):
         load('[check]\ncommand = "true"', mode=0o664)
@@ -127,6 +147,8 @@ def probe():
             host.pause(0.01)
         return check.failure
 
+    probe.journal = []
+    host.log = probe.journal.append
     yield probe
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
@@ -135,14 +157,24 @@ def probe():
 def test_a_command_passes_with_status_0(probe):
     assert probe("command", "true") == ""
     assert probe("command", "exit 3") == "status 3"
-    assert probe("command", "echo sick >&2; false") == "sick"
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    "words", ["http://a:{}@b/", "-u a:{}", "-p{}", "PGPASSWORD='{}'", "--password {}", "-a {}"]
+)
+def test_only_the_journal_gets_the_output_of_a_command_without_its_password(probe, words):
+    assert probe("command", f"echo sick {words.format(SECRET)} >&2; false") == "status 1"
+    (line,) = probe.journal
+    assert line.startswith("health check failed: status 1: sick ")
+    assert SECRET not in line
 
 
 @pytest.mark.system
 def test_a_command_that_hangs_is_killed_with_its_children(probe):
     reader, writer = os.pipe()
-    os.set_inheritable(writer, True)
-    assert probe("command", "sleep 9999 & sleep 9999", 0.2) == "no answer in 0.2 s"
+    command = f"exec >/proc/{os.getpid()}/fd/{writer}; sleep 9999 & sleep 9999"
+    assert probe("command", command, 0.2) == "no answer in 0.2 s"
     os.close(writer)
     assert os.read(reader, 1) == b""
     os.close(reader)

@@ -7,10 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from raftd.ha.agent import start_blockers
+from raftd.ha.base.background import Background
 from raftd.ha.local import runner
 from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.systemctl import Systemctl
-from tests.raftd.ha.agent.elections_host import FakeFiles
+from tests.raftd.ha.agent.elections_host import FakeFiles, FakeWorker
 from tests.raftd.ha.local.test_sets import APP, BOOT, IP, graph
 
 MOUNT = "a.mount"
@@ -45,10 +46,12 @@ def find_set(monkeypatch, systemd, *, fences=False):
     """Returns the runner and its obstacles. The host has only the elected unit's program."""
     for module in (runner, start_blockers):
         monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
-    files = FakeFiles(SimpleNamespace(elected=APP))
+    files = FakeFiles(SimpleNamespace(elected=APP, agent=None, process=None))
     files.hints, files.unregistered_agents = dict, list
     files.lacks = lambda program, _: program != f"/bin/{APP}"
     host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
+    host.etc = host.programs = Background(float, FakeWorker())
+    host.may_be_populated = nothing
     host.link_problem = lambda unit: f"{unit} has no link"
     host.load_spared, host.script = lambda _: {}, lambda _: ""
     running = runner.Runner(APP, host, files, fences=fences)

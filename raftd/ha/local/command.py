@@ -1,0 +1,108 @@
+"""`Command`: a child process of the agent. No method waits, not even for the program to start.
+
+The child is forked, because posix_spawn(3) suspends its caller until the program has been loaded.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import warnings  # noqa: F401 - os.execvp would import it in each child
+from collections.abc import Callable
+from contextlib import suppress
+
+_MOST_BYTES = 1 << 24
+_killed: list[int] = []
+"""Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
+
+
+class Command:
+    """A child process that runs a function. Its output is what it writes to standard error.
+
+    If the process cannot be started, it counts as having exited without output, and `problem` has
+    the reason."""
+
+    def __init__(self, work: Callable[[], object]) -> None:
+        self.status: int | None = None
+        self.problem = ""
+        self._pid = 0
+        self._errors = _file_in_memory()  # a pipe could fill up
+        try:
+            self._pid = self._fork(work)
+        except OSError as error:
+            self.status = 1
+            self.problem = os.strerror(error.errno or 0)
+
+    def _fork(self, work: Callable[[], object]) -> int:
+        if pid := os.fork():
+            return pid
+        status = 1
+        try:
+            os.dup2(self._errors, 2)
+            self._prepare_child()
+            # A child that hangs must not keep the agent's session or its file locks.
+            os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+            os.unsetenv("NOTIFY_SOCKET")
+            signal.pthread_sigmask(signal.SIG_SETMASK, ())
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+            work()
+            status = 0
+        except Exception as error:
+            os.write(2, str(getattr(error, "strerror", None) or error).encode())
+        finally:
+            os._exit(status)
+
+    def _prepare_child(self) -> None:
+        os.setsid()
+        os.nice(max(0, -os.nice(0)))  # do not inherit the agent's raised priority
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+
+    def has_exited(self) -> bool:
+        if self.status is None:
+            # The child stays a zombie until `close`, so its PID cannot be reused.
+            flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
+            if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
+                self.status = ended.si_status
+        return self.status is not None
+
+    def close(self) -> str:
+        """Kill the process and its children, and return its output."""
+        if self._pid:
+            os.kill(self._pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.killpg(self._pid, signal.SIGKILL)
+            _killed[:] = [
+                pid for pid in (*_killed, self._pid) if not os.waitpid(pid, os.WNOHANG)[0]
+            ]
+        if self.status is None:
+            self.status = signal.SIGKILL
+        return _read_and_close(self._errors)
+
+
+class SystemctlCommand(Command):
+    """A run of systemctl. Its messages go to `log`, so that it cannot wait for journald."""
+
+    def __init__(self, words: tuple[str, ...], log: Callable[[str], None]) -> None:
+        self._log = log
+        self._output = _file_in_memory()
+        super().__init__(lambda: os.execvp("systemctl", ["systemctl", *words]))  # noqa: S606, S607
+
+    def _prepare_child(self) -> None:
+        os.dup2(self._output, 1)
+
+    def close(self) -> str:
+        """Return the standard output. systemd still completes any job that has been requested."""
+        self._log(super().close().strip() or self.problem)
+        return _read_and_close(self._output)
+
+
+def _file_in_memory() -> int:
+    if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
+        return os.memfd_create("output")
+    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
+
+
+def _read_and_close(file: int) -> str:
+    data = os.pread(file, min(os.fstat(file).st_size, _MOST_BYTES), 0)
+    os.close(file)
+    return data.decode(errors="replace")

@@ -1,0 +1,85 @@
+"""The agent's main thread makes no system call that can block, and nothing imports a module."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+from tests.support import syscalls
+
+AGENT, ADDRESS = "raftd-elect@devices", "raftd-address@192.0.2.10-24.service"
+SERVICE = "[Service]\nExecStart=/opt/app\n"
+"""systemd escapes the control group of devices.service."""
+APP = """#!/bin/sh
+trap "" TERM
+(sleep 7771 &)
+systemd-run --quiet --scope sleep 7772 &
+cd /opt
+exec openssl s_server -quiet -www -accept 127.0.0.1:8443 -cert cert -key key
+"""
+TUNNEL = """[Unit]
+PartOf=devices.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/true
+ExecStop=/bin/sleep 3
+"""
+SETTINGS = 'ttl = 6\n[check]\nhttp = "https://127.0.0.1:8443/"\nverify = false\ntimeout = 20\n'
+LOCKS = (
+    "for f in $(find /etc/raftd /run/raftd* -readable -type d,f); do flock -sn $f sleep 99 & done"
+)
+WORKERS = "grep -saq '^sleep.777' /proc/[0-9]*/cmdline"
+
+
+def test_the_deadline_waits_for_nothing_and_no_module_is_loaded_late(host, tmp_path):
+    for name, text in (("devices", SERVICE), ("tunnel", TUNNEL)):
+        host.write(f"/etc/systemd/system/{name}.service", text)
+    host.write("/opt/app", APP)
+    host.sh("mkdir -p /etc/raftd/units; chmod +x /opt/app")
+    host.write("/etc/raftd/units/devices.toml", SETTINGS)
+    host.sh("cd /opt; openssl req -x509 -newkey ed25519 -nodes -subj /CN=a -keyout key -out cert")
+    for words in (
+        "link add v0 up type veth peer v1",
+        "link set v1 up",
+        "a add 192.0.2.1/24 dev v0",
+    ):
+        host.in_network("ip", *words.split())
+    host.sh(f"systemctl start {AGENT}")
+    host.write("/opt/locks", f"{LOCKS}; wait")
+    host.sh("systemd-run -p User=nobody sh /opt/locks")
+    group = f"{host.process_directory()}/root/sys/fs/cgroup{host.show(AGENT, 'ControlGroup')}"
+    pid = Path(group, "cgroup.procs").read_text().split()[0]
+
+    with subprocess.Popen([*syscalls.strace(tmp_path / "calls"), "-p", pid]) as tracer:
+        try:
+            _exercise(host)
+        finally:
+            tracer.terminate()
+
+    main = (tmp_path / f"calls.{pid}").read_text()
+    assert "_devices.service/cgroup.kill" in main
+    assert syscalls.blocking(main.splitlines()) == []
+    everything = "".join(each.read_text() for each in tmp_path.glob("calls.*"))
+    for moved in ("/opt/app", "devices.service.hold", "devices.service.set.new", "/environ"):
+        assert moved in everything
+    assert re.findall(r'"/usr/lib/(?:python|raftd/raft)[^"]*', everything) == []
+
+
+def _exercise(host):
+    """Grow the set, start it, hold it, damage its settings, and let its lease expire."""
+    grown = f"[Unit]\nWants=tunnel.service {ADDRESS}\n{SERVICE}"
+    host.write("/etc/systemd/system/devices.service", grown)
+    host.sh("systemctl daemon-reload")
+    host.until(f"test -d /run/systemd/generator/{ADDRESS}.d")
+    host.sh("systemctl start raftd@node1")
+    host.until("raftctl units | grep ' runs '")
+    host.sh("raftctl units hold devices; raftctl units resume devices")
+    host.write("/etc/raftd/units/devices.toml", "[check]\nhttp = “http://a:Example4711@b/\n")
+    assert "Example4711" not in host.until("raftctl doctor | grep -A3 'not valid TOML'")
+    host.sh(WORKERS)
+    host.sh("systemctl kill --signal=STOP raftd@node1; rm /etc/raftd/node1.toml")
+    host.until(f"! {WORKERS}")
+    host.until("! systemctl is-active tunnel | grep -v inactive")
+    assert "192.0.2.10" not in host.in_network("ip", "address")
