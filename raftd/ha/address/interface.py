@@ -15,8 +15,7 @@ class Place(NamedTuple):
     interface: int
     length: int
     """The prefix length, usually 32 or 128. With that length, outgoing connections keep the host's
-    own address as their source. Removing either address also leaves the other in place, which is
-    not so for IPv4 addresses in the same network (promote_secondaries)."""
+    own address as their source."""
 
 
 def choose(wanted: Wanted, kernel: Kernel) -> Place:

@@ -13,12 +13,13 @@ import re
 import socket
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.ha.address.name import Address, Network
 
 _NOTHING, _ERROR, _DONE = 1, 2, 3
-_GET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 20, 21, 22
+_GET_LINK, _SET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 19, 20, 21, 22
 _REQUEST, _ACKNOWLEDGE, _INTERRUPTED, _DUMP = 0x1, 0x4, 0x10, 0x300
 _REPLACE, _EXCLUSIVE, _CREATE = 0x100, 0x200, 0x400
 _LINK_CHANGES, _IPV4_CHANGES, _IPV6_CHANGES = 0x1, 0x10, 0x100
@@ -29,7 +30,8 @@ _ATTRIBUTE = struct.Struct("=HH")  # length, type
 _STATUS = struct.Struct("=i")
 _LINK_MAC, _LINK_NAME, _LINK_FAMILIES = 1, 3, 26
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
-_IPV6_SETTINGS = 2
+_IPV4_SETTINGS, _IPV6_SETTINGS = 1, 2
+_PROMOTE_SECONDARIES = 20
 _PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
 _UP_AND_RUNNING = 0x1 | 0x40
 _NO_DETECTION = 0x2
@@ -143,6 +145,7 @@ class Kernel:
             self._request(_NEW_ADDRESS, _CREATE | _EXCLUSIVE, _floating(ip, index, length))
         except FileExistsError:
             return False
+        self._promote_secondaries(ip, index, length)  # for the case that the address expires
         return True
 
     def renew(self, ip: Address, index: int, length: int) -> None:
@@ -151,11 +154,21 @@ class Kernel:
 
     def remove(self, ip: Address, index: int, length: int) -> None:
         """Remove an address, unless the address or its interface is already gone."""
+        self._promote_secondaries(ip, index, length)
         try:
             self._request(_DELETE_ADDRESS, 0, _about(ip, index, length))
         except OSError as error:
             if error.errno not in {errno.EADDRNOTAVAIL, errno.ENODEV, errno.ENXIO}:
                 raise
+
+    def _promote_secondaries(self, ip: Address, index: int, length: int) -> None:
+        """Keep the kernel from removing later addresses of the same network along with this one."""
+        if ip.version == 4 and length < ip.max_prefixlen:
+            setting = struct.pack("=I", 1)
+            for kind in (_PROMOTE_SECONDARIES, _IPV4_SETTINGS, socket.AF_INET, _LINK_FAMILIES):
+                setting = _attribute(kind, setting)
+            with suppress(OSError):  # a failure must not prevent the removal
+                self._request(_SET_LINK, 0, _LINK.pack(0, 0, index, 0, 0) + setting)
 
     def _links(self, index: int = 0) -> Iterator[Link]:
         """Yield the link with this index, or all links if `index` is 0."""

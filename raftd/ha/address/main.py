@@ -61,13 +61,9 @@ def _keep(name: str) -> None:
     """Maintain the address until the process is stopped. Raises AddressError."""
     wanted = parse(name)
     kernel = Kernel()
-    place = choose(wanted, kernel)
-    link = kernel.link(place.interface)
-    if link is None:
-        raise AddressError("the interface no longer exists")
-    neighbours = Neighbours(wanted.ip, link)
+    neighbours = Neighbours(wanted.ip)
     maintainer = AddressMaintainer(
-        place,
+        lambda: choose(wanted, kernel),
         kernel,
         neighbours,
         warn=lambda text: _log(_WARNING, text),
@@ -78,8 +74,9 @@ def _keep(name: str) -> None:
         due = maintainer.turn(_now())
         told = notified = None
         while True:
-            if (state := (maintainer.is_added, _now() // (_WATCHDOG_S / 3))) != notified:
-                status = f"is on {link.name}\nREADY=1" if maintainer.is_added else "is withdrawn"
+            link = maintainer.link if maintainer.is_added else None
+            if (state := (link, _now() // (_WATCHDOG_S / 3))) != notified:
+                status = f"is on {link.name}\nREADY=1" if link else "is withdrawn"
                 watchdog = f"WATCHDOG_USEC={_WATCHDOG_S * 10**6}\nWATCHDOG=1"
                 with suppress(TimeoutError):  # a hung systemd must not delay the removal
                     notify(f"STATUS={wanted.ip} {status}\n{watchdog}", _NOTIFY_S)
@@ -92,7 +89,7 @@ def _keep(name: str) -> None:
                 kernel.forget_changes()
             due = maintainer.turn(_now(), has_news=bool(news))
     finally:
-        Kernel().remove(*place)  # a new socket, because a signal can interrupt a request
+        Kernel().remove(*maintainer.place)  # a new socket: a signal can interrupt a request
         withdraw(name)
 
 

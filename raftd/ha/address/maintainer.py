@@ -8,6 +8,7 @@ deadline advances, which happens if the agent was only delayed and this host sti
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
@@ -31,21 +32,27 @@ POLL_S = 0.5
 count the time during which the host is suspended."""
 WITHDRAWN_S = 0.05
 """How often the deadline is read after it has passed."""
+SEARCH_S = 0.2
+"""How often a deleted interface is looked for."""
 
 
 class AddressMaintainer:
-    """Maintains one floating address. `time_left` returns the seconds until its deadline."""
+    """Maintains one floating address.
+
+    `choose` returns where to add the address, and `time_left` the seconds until its deadline."""
 
     def __init__(
         self,
-        place: Place,
+        choose: Callable[[], Place],
         kernel: Kernel,
         neighbours: Neighbours,
         warn: Callable[[str], None],
         time_left: Callable[[], float],
     ) -> None:
-        self._ip = place.ip
-        self._place = place
+        self._choose = choose
+        self.place = choose()
+        self._ip = self.place.ip
+        self._is_attached = False
         self._kernel = kernel
         self._neighbours = neighbours
         self._warn = warn
@@ -53,7 +60,7 @@ class AddressMaintainer:
         self._due = 0.0
         """When the address next needs attention, apart from its deadline."""
         self._is_withdrawn = False
-        self._link: Link | None = None
+        self.link: Link | None = None
         """The link's state in the last turn, or None if it was down."""
         self._patience_ends = 0.0
         self.is_added = False
@@ -74,7 +81,7 @@ class AddressMaintainer:
         if (left_s := self._time_left()) > 0:
             return min(self._due, now + min(left_s, POLL_S))
         if not self._is_withdrawn:
-            self._kernel.remove(*self._place)
+            self._kernel.remove(*self.place)
             self._is_withdrawn, self.is_added, self._due = True, False, now
             self._warn(f"removed {self._ip}: the agent did not confirm the lock in time")
         return now + WITHDRAWN_S
@@ -84,28 +91,41 @@ class AddressMaintainer:
 
         The deadline is checked directly before each action, because any call may be slow."""
         owners = self._neighbours.owners()
-        link = self._kernel.link(self._place.interface)
+        link = self._find_link()
         if link is None or not link.is_up:
             return self._wait(now, link)
         if self._time_left() <= 0:
             return now
         was_missing = self._add(link)
-        if self._is_disputed(now, owners) or was_missing or link != self._link:
+        if self._is_disputed(now, owners) or was_missing or link != self.link:
             self._gap = 0
             self._next_announcement = now
-        self._link = link
+        self.link = link
         if now >= self._next_announcement:
             self._announce(now, link)
         return min([self._next_announcement, *(each + RIVAL_S for each in self.rivals.values())])
 
+    def _find_link(self) -> Link | None:
+        """Return the state of the interface. If it was deleted, look for its replacement."""
+        if (link := self._kernel.link(self.place.interface)) is None:
+            self._is_attached = False
+            with suppress(AddressError):
+                # The prefix length stays, because the host's own address may not be back yet.
+                self.place = self.place._replace(interface=self._choose().interface)
+                link = self._kernel.link(self.place.interface)
+        if link is not None and not self._is_attached:
+            self._neighbours.attach(link)
+            self._is_attached = True
+        return link
+
     def _wait(self, now: float, link: Link | None) -> float:
-        if self._link is not None:
-            self._link = None
+        if self.link is not None:
+            self.link = None
             self._patience_ends = now + PATIENCE_S
         if now >= self._patience_ends:
             name = link.name if link else "the interface"
             raise AddressError(f"cannot assign {self._ip}: {name} is down")
-        return self._patience_ends
+        return self._patience_ends if link else min(self._patience_ends, now + SEARCH_S)
 
     def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
         """Record address conflicts, and return whether to restart the announcements.
@@ -125,7 +145,7 @@ class AddressMaintainer:
     def _add(self, link: Link) -> bool:
         """Add the address if it is missing, and return whether it was."""
         try:
-            is_missing = self._kernel.add(*self._place)
+            is_missing = self._kernel.add(*self.place)
         except OSError as error:
             raise AddressError(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
         if is_missing and self.is_added:
@@ -141,7 +161,7 @@ class AddressMaintainer:
     def _announce(self, now: float, link: Link) -> None:
         try:
             if self._time_left() > 0:  # a renewal would add a missing address
-                self._kernel.renew(*self._place)
+                self._kernel.renew(*self.place)
             if self._time_left() > 0:
                 self._neighbours.announce(link)
         except OSError as error:

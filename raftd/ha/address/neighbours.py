@@ -29,15 +29,22 @@ Packets = list[tuple[bytes, tuple[object, ...]]]
 
 
 class Neighbours:
-    def __init__(self, ip: Address, link: Link) -> None:
+    def __init__(self, ip: Address) -> None:
         self._ip = ip
         if ip.version == 4:
-            self._socket = _open_arp(ip, link)
+            self._socket = _open_arp(ip)
             self._packets, self._owner = arp_packets, arp_owner
         else:
-            self._socket = _open_icmp(link)
+            self._socket = _open_icmp()
             self._packets, self._owner = icmp_packets, icmp_owner
         self._socket.setblocking(False)
+
+    def attach(self, link: Link) -> None:
+        """Send and receive on this link. This can wait, so call it before the address is added."""
+        if self._ip.version == 4:
+            self._socket.bind((link.name, _ARP_PROTOCOL))
+        else:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, link.name.encode())
 
     def fileno(self) -> int:
         """Return a descriptor that is readable when `owners` may have packets to process."""
@@ -85,7 +92,7 @@ def arp_owner(ip: Address, packet: bytes) -> bytes:
     return mac if sender == ip.packed else b""
 
 
-def _open_arp(ip: Address, link: Link) -> socket.socket:
+def _open_arp(ip: Address) -> socket.socket:
     """Open a socket that receives only the ARP packets whose sender is `ip`.
 
     Without the filter, every ARP packet in the network would wake this process."""
@@ -101,7 +108,6 @@ def _open_arp(ip: Address, link: Link) -> socket.socket:
     opened.setsockopt(
         socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), where)
     )
-    opened.bind((link.name, _ARP_PROTOCOL))
     return opened
 
 
@@ -128,13 +134,12 @@ def icmp_owner(ip: Address, packet: bytes) -> bytes:
     return mac if (kind, target, option) == (_ADVERTISEMENT, ip.packed, _TARGETS_MAC) else b""
 
 
-def _open_icmp(link: Link) -> socket.socket:
+def _open_icmp() -> socket.socket:
     """Open an ICMPv6 socket that receives only neighbor advertisements."""
     dropped = [0xFFFFFFFF] * 8
     dropped[_ADVERTISEMENT // 32] ^= 1 << _ADVERTISEMENT % 32
     opened = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
     opened.setsockopt(socket.IPPROTO_ICMPV6, _ICMPV6_FILTER, struct.pack("=8I", *dropped))
-    opened.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, link.name.encode())
     opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
     opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
     return opened

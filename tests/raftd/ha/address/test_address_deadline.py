@@ -131,7 +131,7 @@ class AddressProcess(Host):
             self.has_address = False
             process.sleep(1e6, lambda: machine.has_address)
             self.maintainer = AddressMaintainer(
-                PLACE, self, self, self.warnings.append, self.time_left
+                lambda: PLACE, self, self, self.warnings.append, self.time_left
             )
             while machine.has_address:
                 self.now = machine.world.now

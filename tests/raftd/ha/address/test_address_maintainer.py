@@ -35,7 +35,9 @@ class Host(Kernel, Neighbours):
         self.deadline = math.inf
         self.stalls_in = ""
         """The call that takes until after the deadline."""
-        self.maintainer = AddressMaintainer(PLACE, self, self, self.warnings.append, self.time_left)
+        self.maintainer = AddressMaintainer(
+            lambda: PLACE, self, self, self.warnings.append, self.time_left
+        )
         self.due = self.now
 
     def run(self, seconds: float) -> None:
@@ -69,6 +71,9 @@ class Host(Kernel, Neighbours):
         assert index == PLACE.interface
         self._call("link")
         return self.state
+
+    def attach(self, link: Link) -> None:
+        pass
 
     def macs(self) -> set[bytes]:
         return {OWN}
