@@ -12,6 +12,7 @@ import os
 import re
 import socket
 import struct
+from array import array
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
@@ -35,14 +36,14 @@ _PROMOTE_SECONDARIES = 20
 _PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
 _UP_AND_RUNNING = 0x1 | 0x40
 _NO_DETECTION = 0x2
+_SO_ATTACH_FILTER = 26
 _US = b"\x72"
 """Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
 _MOST_DUMPS = 100
 """How often an interrupted dump is tried. Each change interrupts at most one attempt."""
 
 LIFETIME_S = 60
-"""The kernel removes the address if it is not renewed for this long. This is the last resort if a
-failed disk or an overloaded host keeps every process from removing the address after a failover."""
+"""The longest time after which the kernel removes an address that is not renewed."""
 
 
 class Link(NamedTuple):
@@ -65,35 +66,36 @@ class Assigned(NamedTuple):
     """This program added the address."""
 
 
+class Changes:
+    """Reports that a link has changed or an address was removed."""
+
+    def __init__(self) -> None:
+        self._socket = socket.socket(
+            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
+        )
+        # Each renewal is reported as a new address, and would wake the process of every address.
+        attach_filter(self._socket, 4, struct.pack("=H", _NEW_ADDRESS), accepts=False)
+        self._socket.bind((0, _LINK_CHANGES | _IPV4_CHANGES | _IPV6_CHANGES))
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable from a change until `forget` is called."""
+        return self._socket.fileno()
+
+    def forget(self) -> None:
+        with suppress(OSError):  # the queue is empty, or has overflowed and stays readable
+            while True:
+                self._socket.recv(1)
+
+
 class Kernel:
     def __init__(self) -> None:
         self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
-        self._changes = socket.socket(
-            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
-        )
-        self._changes.bind((0, _LINK_CHANGES | _IPV4_CHANGES | _IPV6_CHANGES))
         # After a first read, the kernel sends dumps in parts of 32 KiB instead of 4 KiB. About 400
         # addresses fit into such a part, and a dump can only skip entries between two parts.
         self._request(_NOTHING, 0, b"")
 
     def close(self) -> None:
         self._requests.close()
-        self._changes.close()
-
-    def fileno(self) -> int:
-        """Return a descriptor that is readable from any address or link change until
-        `forget_changes` is called."""
-        return self._changes.fileno()
-
-    def forget_changes(self) -> None:
-        while True:
-            try:
-                self._changes.recv(1)
-            except BlockingIOError:
-                return
-            except OSError as error:
-                if error.errno != errno.ENOBUFS:  # the queue of changes overflowed
-                    raise
 
     def index(self, name: str) -> int | None:
         """Return the index of the interface with this name or alternative name, or None.
@@ -134,7 +136,7 @@ class Kernel:
                 found.append(Assigned(ip, network, index, _is_ours(attributes)))
         return found
 
-    def add(self, ip: Address, index: int, length: int) -> bool:
+    def add(self, ip: Address, index: int, length: int, valid_s: int) -> bool:
         """Add a floating address. Return False if the interface already has it.
 
         An IPv6 address is usable immediately, because duplicate address detection is disabled. It
@@ -142,15 +144,15 @@ class Kernel:
         would break when the address moves.
         """
         try:
-            self._request(_NEW_ADDRESS, _CREATE | _EXCLUSIVE, _floating(ip, index, length))
+            self._request(_NEW_ADDRESS, _CREATE | _EXCLUSIVE, _floating(ip, index, length, valid_s))
         except FileExistsError:
             return False
         self._promote_secondaries(ip, index, length)  # for the case that the address expires
         return True
 
-    def renew(self, ip: Address, index: int, length: int) -> None:
-        """Reset the lifetime of the address, which the kernel would remove after LIFETIME_S."""
-        self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, length))
+    def renew(self, ip: Address, index: int, length: int, valid_s: int) -> None:
+        """Let the kernel remove the address after `valid_s`. A missing address is added."""
+        self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, length, valid_s))
 
     def remove(self, ip: Address, index: int, length: int) -> None:
         """Remove an address, unless the address or its interface is already gone."""
@@ -211,6 +213,19 @@ class Kernel:
                 answers.append(body)
 
 
+def attach_filter(receiver: socket.socket, offset: int, value: bytes, *, accepts: bool) -> None:
+    """Receive only the packets with these 2 or 4 bytes at `offset`, or only all other packets."""
+    instructions = (
+        (0x20 if len(value) == 4 else 0x28, 0, 0, offset),  # load the bytes
+        (0x15, not accepts, accepts, int.from_bytes(value)),  # skip one if equal, or if not
+        (0x06, 0, 0, 0xFFFF),  # accept the packet
+        (0x06, 0, 0, 0),  # drop it
+    )
+    program = array("B", b"".join(struct.pack("=HBBI", *each) for each in instructions))
+    reference = struct.pack("HP", len(instructions), program.buffer_info()[0])
+    receiver.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, reference)
+
+
 def _forwards(families: bytes) -> bool:
     """Return whether a link forwards IPv6 packets, which is the first of its IPv6 settings.
 
@@ -233,9 +248,9 @@ def _keeps_marks() -> bool:
     return [*map(int, re.findall(r"\d+", os.uname().release)[:2])] >= [5, 18]
 
 
-def _floating(ip: Address, index: int, length: int) -> bytes:
+def _floating(ip: Address, index: int, length: int, valid_s: int) -> bytes:
     is_ipv4 = ip.version == 4
-    lifetimes = struct.pack("=IIII", LIFETIME_S if is_ipv4 else 0, LIFETIME_S, 0, 0)
+    lifetimes = struct.pack("=IIII", valid_s if is_ipv4 else 0, valid_s, 0, 0)
     return (
         _about(ip, index, length, 0 if is_ipv4 else _NO_DETECTION)
         + _attribute(_MADE_BY, _US)

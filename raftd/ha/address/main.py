@@ -4,7 +4,7 @@
     address remove NAME    removes the address, if `keep` has added it
 
 `keep` removes the address when it exits. If it is killed, systemd runs `remove` (ExecStopPost=). If
-that also fails, the kernel removes the address (LIFETIME_S). `keep` also removes the address when
+that also fails, the kernel removes the address when its lifetime ends. `keep` also removes it when
 the lease of its agent is about to expire, but keeps running: see maintainer.py.
 
 /run/raftd-address/IP tells the agent the MAC address of each other device that uses the address.
@@ -16,81 +16,122 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from raftd.ha.address.deadline import deadline
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import choose, withdraw
-from raftd.ha.address.kernel import Kernel
-from raftd.ha.address.maintainer import AddressMaintainer
+from raftd.ha.address.kernel import Changes, Kernel
+from raftd.ha.address.maintainer import RENEWAL_S, AddressMaintainer
 from raftd.ha.address.name import parse
 from raftd.ha.address.neighbours import Neighbours
 from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.log import Log
 from raftd.ha.base.notify import notify
+from raftd.ha.base.worker import Worker
+from raftd.memory_lock import lock_memory
 
-_ERROR, _WARNING = 3, 4
-_NOTIFY_S = 0.01
+DIRECTORY = "/run/raftd-address"
+_ERROR, _WARNING = "<3>", "<4>"  # journald reads the priority from this prefix: sd-daemon(3)
+_FLUSH_S = 0.5
 _WATCHDOG_S = 30
-"""systemd replaces a frozen process before the kernel removes the address that it should renew.
-The unit file does not set this, because a process of an earlier release may still be running."""
+"""The longest timeout of systemd's watchdog, which replaces a frozen process before the kernel
+removes its address. The unit file sets none, because a process of an earlier release may run."""
+_WATCHDOG_LEAD_S = 0.5
 
 
 def main(argv: Sequence[str]) -> int:
     """Run the program and return its exit status. The journal receives its standard error."""
-    match argv:
-        case ["keep", name]:
-            action = _keep
-        case ["remove", name]:
-            action = withdraw
-        case _:
-            print("usage: address keep|remove 192.0.2.10/24[/eth1]", file=sys.stderr)
-            return ExitCode.USAGE
+    log = Log(2)
+    # Agents of earlier releases call `remove` in their own process, and do not expect a thread.
+    write: Callable[[str], None] = log.write if "keep" in argv else _print
     try:
-        action(name)
+        match argv:
+            case ["keep", name]:
+                _keep(name, lambda text: write(_WARNING + text))
+            case ["remove", name]:
+                withdraw(name)
+            case _:
+                write("usage: address keep|remove 192.0.2.10/24[/eth1]")
+                return ExitCode.USAGE
     except AddressError as problem:
-        _log(_ERROR, str(problem))
+        write(f"{_ERROR}{problem}")
         return problem.code
     except OSError as error:
-        _log(_ERROR, f"cannot {argv[0]} the address: {error.strerror}")
+        write(f"{_ERROR}cannot {argv[0]} the address: {error.strerror}")
         return ExitCode.FAILED
+    finally:
+        log.join(_FLUSH_S)
     return ExitCode.OK
 
 
-def _keep(name: str) -> None:
+def _keep(name: str, warn: Callable[[str], None]) -> None:
     """Maintain the address until the process is stopped. Raises AddressError."""
     wanted = parse(name)
-    kernel = Kernel()
-    neighbours = Neighbours(wanted.ip)
+    kernel, changes, neighbours = Kernel(), Changes(), Neighbours(wanted.ip)
     maintainer = AddressMaintainer(
-        lambda: choose(wanted, kernel),
-        kernel,
-        neighbours,
-        warn=lambda text: _log(_WARNING, text),
-        time_left=lambda: deadline(name) - _now(),
+        lambda: choose(wanted, kernel), kernel, neighbours, warn, lambda: deadline(name) - _now()
     )
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    if warning := lock_memory():
+        warn(warning)
+    signal.signal(signal.SIGTERM, _exit_once)
     try:
-        due = maintainer.turn(_now())
-        told = notified = None
-        while True:
-            link = maintainer.link if maintainer.is_added else None
-            if (state := (link, _now() // (_WATCHDOG_S / 3))) != notified:
-                status = f"is on {link.name}\nREADY=1" if link else "is withdrawn"
-                watchdog = f"WATCHDOG_USEC={_WATCHDOG_S * 10**6}\nWATCHDOG=1"
-                with suppress(TimeoutError):  # a hung systemd must not delay the removal
-                    notify(f"STATUS={wanted.ip} {status}\n{watchdog}", _NOTIFY_S)
-                    notified = state
-            if (rivals := sorted(maintainer.rivals)) != told:
-                _report_rivals(str(wanted.ip), told := rivals)
-            patience = max(0, due - _now())
-            news, _, _ = select.select([kernel.fileno(), neighbours.fileno()], [], [], patience)
-            if news:
-                kernel.forget_changes()
-            due = maintainer.turn(_now(), has_news=bool(news))
-    finally:
+        try:
+            _run(maintainer, changes, neighbours)
+        finally:
+            _ignore_sigterm()
+    finally:  # no signal can interrupt this block
         Kernel().remove(*maintainer.place)  # a new socket: a signal can interrupt a request
-        withdraw(name)
+        withdraw(name)  # a killed process may have left the address elsewhere
+
+
+def _run(maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours) -> None:
+    """Take turns forever. Nothing here may wait for a disk, systemd or journald."""
+    ip, notifier = str(maintainer.place.ip), Worker()
+    sources = [changes.fileno(), neighbours.fileno()]
+    told = notified = news = None
+    while True:
+        due = maintainer.turn(now := _now(), has_news=bool(news))
+        link = maintainer.link if maintainer.is_added else None
+        state = (link, maintainer.expires, maintainer.is_added or now // RENEWAL_S)
+        if state != notified and not notifier.backlog:
+            status = f"is on {link.name}\nREADY=1" if link else "is unavailable"
+            with suppress(OSError):  # the next turn tries again
+                _feed_watchdog(f"STATUS={ip} {status}", maintainer.expires - now, notifier)
+                notified = state
+        if (rivals := sorted(maintainer.rivals)) != told:
+            _report_rivals(ip, told := rivals)
+        news, _, _ = select.select(sources, [], [], max(0, due - _now()))
+        if news:
+            changes.forget()
+
+
+def _feed_watchdog(status: str, valid_s: float, notifier: Worker) -> None:
+    """Notify systemd without waiting.
+
+    If its queue is full, the notifier's thread waits for room. After a stall, systemd empties the
+    queue before it looks at timers, so this message keeps the watchdog from killing the process."""
+    timeout_us = int(min(_WATCHDOG_S, valid_s - _WATCHDOG_LEAD_S) * 1e6)
+    message = f"{status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1"
+
+    def wait_and_send() -> None:
+        with suppress(OSError):
+            notify(message)
+
+    try:
+        notify(message, 0)
+    except BlockingIOError:
+        notifier.submit(wait_and_send)
+
+
+def _exit_once(*_: object) -> None:
+    _ignore_sigterm()  # the agent and systemd may both send it
+    sys.exit()
+
+
+def _ignore_sigterm() -> None:
+    signal.signal(signal.SIGTERM, lambda *_: None)
 
 
 def _now() -> float:
@@ -98,10 +139,9 @@ def _now() -> float:
 
 
 def _report_rivals(ip: str, rivals: Sequence[bytes]) -> None:
-    with suppress(OSError), open(f"/run/raftd-address/{ip}", "w") as file:  # noqa: PTH123
+    with suppress(OSError), open(f"{DIRECTORY}/{ip}", "w") as file:  # noqa: PTH123
         file.writelines(f"{mac.hex(':')}\n" for mac in rivals)
 
 
-def _log(priority: int, text: str) -> None:
-    """Log a message. journald reads the priority from the prefix (sd-daemon(3))."""
-    print(f"<{priority}>{text}", file=sys.stderr, flush=True)
+def _print(line: str) -> None:
+    print(line, file=sys.stderr, flush=True)

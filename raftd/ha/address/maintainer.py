@@ -7,18 +7,23 @@ deadline advances, which happens if the agent was only delayed and this host sti
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
-from raftd.ha.address.kernel import Kernel, Link
+from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
 from raftd.ha.address.neighbours import Neighbours
 
 GAPS_S = (0.2, 0.8, 1, 3, 5, 20)
 """The intervals between announcements. The first ones are short, because packets can be lost. The
-last interval repeats, because another host may have overwritten the neighbors' caches. It must be
-shorter than half of LIFETIME_S."""
+last interval repeats, because another host may have overwritten the neighbors' caches."""
+LEAST_SPARE_S, MOST_SPARE_S = 2, 5
+"""The address's lifetime in the kernel ends this long after the deadline, as a backstop for when no
+process can run. The difference is the time between renewals, which wake all netlink listeners."""
+RENEWAL_S = 20
+"""The longest interval between renewals."""
 COMPLAINTS_S = 60
 """The minimum interval between warnings about an address conflict."""
 RIVAL_S = 25
@@ -64,6 +69,9 @@ class AddressMaintainer:
         """The link's state in the last turn, or None if it was down."""
         self._patience_ends = 0.0
         self.is_added = False
+        self.expires = math.inf
+        """When the kernel will remove the address, at the earliest."""
+        self._next_renewal = 0.0
         self._removals = 0
         self._gap = 0
         self._next_announcement = 0.0
@@ -78,28 +86,42 @@ class AddressMaintainer:
         AddressError and OSError."""
         if has_news or now >= self._due:
             self._due = self._keep(now)
-        if (left_s := self._time_left()) > 0:
+        if (left_s := self._time_left()) > 0 and self._needs_renewal(now, left_s):
+            self._renew(now, left_s)
+            left_s = self._time_left()
+        if left_s > 0:
             return min(self._due, now + min(left_s, POLL_S))
         if not self._is_withdrawn:
             self._kernel.remove(*self.place)
             self._is_withdrawn, self.is_added, self._due = True, False, now
+            self.expires = math.inf
             self._warn(f"removed {self._ip}: the agent did not confirm the lock in time")
         return now + WITHDRAWN_S
 
+    def _needs_renewal(self, now: float, left_s: float) -> bool:
+        least_s = min(left_s + LEAST_SPARE_S, LIFETIME_S - RENEWAL_S)
+        fits = least_s <= self.expires - now <= left_s + MOST_SPARE_S
+        return self.is_added and (now >= self._next_renewal or not fits)
+
+    def _renew(self, now: float, left_s: float) -> None:
+        with suppress(OSError):  # if the address expires, `_add` restores it or reports the error
+            self._kernel.renew(*self.place, _lifetime_s(left_s))
+        self.expires, self._next_renewal = now + _lifetime_s(left_s), now + RENEWAL_S
+
     def _keep(self, now: float) -> float:
-        """Add, renew and announce the address as needed, and return when to do so again.
+        """Add and announce the address as needed, and return when to do so again.
 
         The deadline is checked directly before each action, because any call may be slow."""
         owners = self._neighbours.owners()
         link = self._find_link()
         if link is None or not link.is_up:
             return self._wait(now, link)
-        if self._time_left() <= 0:
+        if (left_s := self._time_left()) <= 0:
             return now
-        was_missing = self._add(link)
+        was_missing = self._add(link, left_s)
         if self._is_disputed(now, owners) or was_missing or link != self.link:
             self._gap = 0
-            self._next_announcement = now
+            self._next_announcement = self._next_renewal = now
         self.link = link
         if now >= self._next_announcement:
             self._announce(now, link)
@@ -142,10 +164,10 @@ class AddressMaintainer:
             self._next_complaint = now + COMPLAINTS_S
         return bool(others)
 
-    def _add(self, link: Link) -> bool:
+    def _add(self, link: Link, left_s: float) -> bool:
         """Add the address if it is missing, and return whether it was."""
         try:
-            is_missing = self._kernel.add(*self.place)
+            is_missing = self._kernel.add(*self.place, _lifetime_s(left_s))
         except OSError as error:
             raise AddressError(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
         if is_missing and self.is_added:
@@ -160,8 +182,6 @@ class AddressMaintainer:
 
     def _announce(self, now: float, link: Link) -> None:
         try:
-            if self._time_left() > 0:  # a renewal would add a missing address
-                self._kernel.renew(*self.place)
             if self._time_left() > 0:
                 self._neighbours.announce(link)
         except OSError as error:
@@ -171,3 +191,7 @@ class AddressMaintainer:
             self._gap += 1
         else:
             self._removals = 0
+
+
+def _lifetime_s(left_s: float) -> int:
+    return int(min(LIFETIME_S, left_s + MOST_SPARE_S))

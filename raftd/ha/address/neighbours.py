@@ -9,12 +9,12 @@ from __future__ import annotations
 import ipaddress
 import socket
 import struct
-from array import array
 
-from raftd.ha.address.kernel import Link
+from raftd.ha.address.kernel import Link, attach_filter
 from raftd.ha.address.name import Address
 
-_ARP = struct.Struct("!HHBBH6s4s6s4s")
+_ARP = struct.Struct("!14sHHBBH6s4s6s4s")  # with the Ethernet header
+_SENDER_OFFSET = 28
 _ARP_PROTOCOL = 0x0806
 _REQUEST, _REPLY = 1, 2
 _ICMP = struct.Struct("!BBHI16sBB6s")
@@ -22,10 +22,11 @@ _SOLICITATION, _ADVERTISEMENT = 135, 136
 _ROUTER, _OVERRIDE = 0x80000000, 0x20000000
 _SENDERS_MAC, _TARGETS_MAC = 1, 2
 _SOLICITED_NODE = int(ipaddress.IPv6Address("ff02::1:ff00:0"))
-_SO_ATTACH_FILTER, _ICMPV6_FILTER = 26, 1
+_ICMPV6_FILTER = 1
 
-Packets = list[tuple[bytes, tuple[object, ...]]]
-"""Packets with their destination addresses."""
+Packets = list[tuple[bytes, tuple[str, int] | None]]
+"""Packets with their destination addresses. An ARP packet has its destination in its header,
+because Python would look up the interface's name for each packet, which can wait for modprobe."""
 
 
 class Neighbours:
@@ -54,7 +55,7 @@ class Neighbours:
         """Announce the address, unless the link is not Ethernet. Raises OSError."""
         if len(link.mac) == 6:
             for packet, receiver in self._packets(self._ip, link):
-                self._socket.sendto(packet, receiver)
+                self._socket.sendmsg([packet], [], 0, receiver)
 
     def owners(self) -> set[bytes]:
         """Return the MAC addresses that have claimed the address since the last call."""
@@ -73,9 +74,9 @@ class Neighbours:
 
 def arp_packets(ip: Address, link: Link) -> Packets:
     """Return a gratuitous ARP request and reply (some systems accept only one), and a probe."""
-    everybody = (link.name, _ARP_PROTOCOL, 0, 0, b"\xff" * 6)
+    header = b"\xff" * 6 + link.mac + _ARP_PROTOCOL.to_bytes(2)
     return [
-        (_ARP.pack(1, 0x0800, 6, 4, kind, link.mac, sender, target, ip.packed), everybody)
+        (_ARP.pack(header, 1, 0x0800, 6, 4, kind, link.mac, sender, target, ip.packed), None)
         for kind, sender, target in (
             (_REQUEST, ip.packed, link.mac),
             (_REPLY, ip.packed, link.mac),
@@ -96,18 +97,8 @@ def _open_arp(ip: Address) -> socket.socket:
     """Open a socket that receives only the ARP packets whose sender is `ip`.
 
     Without the filter, every ARP packet in the network would wake this process."""
-    instructions = (
-        (0x20, 0, 0, 14),  # load the sender's address
-        (0x15, 0, 1, int(ip)),  # skip the next instruction if it is another one
-        (0x06, 0, 0, 0xFFFF),  # accept the packet
-        (0x06, 0, 0, 0),  # drop it
-    )
-    program = array("B", b"".join(struct.pack("=HBBI", *each) for each in instructions))
-    where, _ = program.buffer_info()
-    opened = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0)
-    opened.setsockopt(
-        socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), where)
-    )
+    opened = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
+    attach_filter(opened, _SENDER_OFFSET, ip.packed, accepts=True)
     return opened
 
 

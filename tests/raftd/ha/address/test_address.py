@@ -159,13 +159,12 @@ def test_an_address_that_an_earlier_process_has_left_is_taken_over() -> None:
 
 def test_ipv4_is_announced_in_both_forms_and_then_asked_for() -> None:
     packets = arp_packets(ip_address("192.0.2.10"), LINK)
-    head = "0001 0800 0604"
+    head = "ffff ffff ffff 0200 0000 0001 0806 0001 0800 0604"
     assert [packet.hex(" ", 2) for packet, _ in packets] == [
         f"{head} 0001 0200 0000 0001 c000 020a 0200 0000 0001 c000 020a",
         f"{head} 0002 0200 0000 0001 c000 020a 0200 0000 0001 c000 020a",
         f"{head} 0001 0200 0000 0001 0000 0000 0000 0000 0000 c000 020a",
     ]
-    assert {receiver for _, receiver in packets} == {("eth0", 0x0806, 0, 0, b"\xff" * 6)}
 
 
 def test_ipv6_is_advertised_to_all_and_then_asked_for() -> None:

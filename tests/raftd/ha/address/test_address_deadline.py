@@ -135,6 +135,7 @@ class AddressProcess(Host):
             )
             while machine.has_address:
                 self.now = machine.world.now
+                assert not self.has_address or self.now < self.expires
                 due = self.maintainer.turn(self.now, has_news=False)
                 process.sleep(due - self.now, lambda: not machine.has_address)
 

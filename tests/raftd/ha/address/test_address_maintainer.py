@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 from ipaddress import ip_address
 
 import pytest
@@ -29,6 +30,7 @@ class Host(Kernel, Neighbours):
         self.has_address = False
         self.refuses: OSError | None = None
         self.expires = 0.0
+        self.renewals = 0
         self.announced: list[float] = []
         self.claims: set[bytes] = set()
         self.warnings: list[str] = []
@@ -45,7 +47,7 @@ class Host(Kernel, Neighbours):
         end = self.now + seconds
         while self.due <= end:
             self.now = max(self.now, self.due)
-            assert not self.announced or self.now < self.expires
+            assert not self.has_address or self.now < self.expires
             self.turn(has_news=False)
         self.now = end
 
@@ -78,18 +80,21 @@ class Host(Kernel, Neighbours):
     def macs(self) -> set[bytes]:
         return {OWN}
 
-    def add(self, ip: Address, index: int, length: int) -> bool:
+    def add(self, ip: Address, index: int, length: int, valid_s: int) -> bool:
         assert (ip, index, length) == PLACE
         self._call("add")
         if self.refuses is not None:
             raise self.refuses
         was_missing, self.has_address = not self.has_address, True
+        if was_missing:
+            self.expires = self.now + valid_s
         return was_missing
 
-    def renew(self, ip: Address, index: int, length: int) -> None:
+    def renew(self, ip: Address, index: int, length: int, valid_s: int) -> None:
         assert self.has_address
         self._call("renew")
-        self.expires = self.now + LIFETIME_S
+        self.expires = self.now + valid_s
+        self.renewals += 1
 
     def announce(self, link: Link) -> None:
         assert self.has_address
@@ -248,7 +253,7 @@ def test_nothing_is_added_or_announced_after_a_stall_beyond_the_deadline(call: s
     host.deadline, host.stalls_in = host.now + 2, call
     host.turn()
     assert not host.has_address
-    assert host.announced == []
+    assert host.announced == ([0] if call == "renew" else [])
 
 
 def test_an_idle_keeper_only_reads_the_deadline(host: Host) -> None:
@@ -260,3 +265,37 @@ def test_an_idle_keeper_only_reads_the_deadline(host: Host) -> None:
     assert host.has_address
     host.run(POLL_S)
     assert not host.has_address
+
+
+# ---- the lifetime in the kernel
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_lifetime_outlasts_each_deadline_by_a_few_seconds(seed: int) -> None:
+    """Deadlines advance, pass, jump ahead (grace periods), and vanish (maintenance mode)."""
+    chance, host = random.Random(seed), Host()
+    host.has_address, host.expires = True, host.now + chance.choice([1, 60])  # from a predecessor
+    ttl_s = chance.choice([1, 2.4, 15, 60])
+    host.deadline = host.now + ttl_s
+    host.turn()
+    for _ in range(300):
+        host.deadline = host.now + ttl_s + chance.choice([0, 0, 0, 0, 10, 30, math.inf])
+        is_down = host.state == UP and chance.random() < 0.1
+        if is_down or host.state == DOWN:
+            host.state = DOWN if is_down else UP
+            host.turn()
+        for _ in range(chance.choice([1, 1, 2, 8 if is_down else 60])):
+            host.run(host.due - host.now)
+            assert is_down or host.has_address == (host.now < host.deadline)
+            if host.has_address:
+                assert min(host.deadline + 1.99, host.now + 39) <= host.expires
+                assert host.expires <= min(host.deadline + 5.01, host.now + LIFETIME_S)
+                assert host.maintainer.expires == host.expires, "the watchdog relies on it"
+
+
+@pytest.mark.parametrize(("ttl_s", "most"), [(2.4, 24), (15, 24), (math.inf, 4)])
+def test_renewals_are_seconds_apart(host: Host, ttl_s: float, most: int) -> None:
+    for _ in range(100):
+        host.deadline = host.now + ttl_s
+        host.run(0.6)
+    assert host.renewals <= most
