@@ -6,5 +6,6 @@ announces the address to other hosts, `deadline` reads how long this host may ke
 `maintainer` schedules these actions.
 
 The program's startup time is part of the failover time, so it imports only a few modules of the
-standard library.
+standard library. To avoid typing, re and enum, it uses `records`, and the C modules behind socket
+and signal.
 """

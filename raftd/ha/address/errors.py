@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from raftd.ha.base.exit_codes import ExitCode
+OK, FAILED, USAGE, REFUSED = 0, 1, 2, 6
+"""Values of raftd.ha.base.exit_codes.ExitCode, which is slow to import."""
 
 
 class AddressError(Exception):
     """The address cannot be assigned. The program logs the message and exits with `code`."""
 
-    def __init__(self, message: str, code: ExitCode = ExitCode.REFUSED) -> None:
+    def __init__(self, message: str, code: int = REFUSED) -> None:
         super().__init__(message)
         self.code = code

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from contextlib import closing, suppress
-from typing import NamedTuple
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.kernel import Kernel
 from raftd.ha.address.name import Address, Wanted, parse
+from raftd.ha.address.records import NamedTuple
 
 
 class Place(NamedTuple):

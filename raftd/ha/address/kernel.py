@@ -6,18 +6,17 @@ messages, of which the last one is DONE or ERROR (with 0 for success).
 
 from __future__ import annotations
 
+import _socket as socket
 import errno
 import ipaddress
 import os
-import re
-import socket
 import struct
 from array import array
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import NamedTuple
 
 from raftd.ha.address.name import Address, Network
+from raftd.ha.address.records import NamedTuple
 
 _NOTHING, _ERROR, _DONE = 1, 2, 3
 _GET_LINK, _SET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 19, 20, 21, 22
@@ -245,7 +244,8 @@ def _is_ours(attributes: dict[int, bytes]) -> bool:
 
 
 def _keeps_marks() -> bool:
-    return [*map(int, re.findall(r"\d+", os.uname().release)[:2])] >= [5, 18]
+    numbers = "".join(each if each.isdigit() else " " for each in os.uname().release).split()
+    return [*map(int, numbers[:2])] >= [5, 18]
 
 
 def _floating(ip: Address, index: int, length: int, valid_s: int) -> bytes:

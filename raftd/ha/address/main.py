@@ -12,21 +12,20 @@ the lease of its agent is about to expire, but keeps running: see maintainer.py.
 
 from __future__ import annotations
 
+import _signal as signal  # type: ignore[import-not-found]
 import select
-import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from raftd.ha.address.deadline import deadline
-from raftd.ha.address.errors import AddressError
+from raftd.ha.address.errors import FAILED, OK, USAGE, AddressError
 from raftd.ha.address.interface import choose, withdraw
 from raftd.ha.address.kernel import Changes, Kernel
 from raftd.ha.address.maintainer import RENEWAL_S, AddressMaintainer
 from raftd.ha.address.name import parse
 from raftd.ha.address.neighbours import Neighbours
-from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.log import Log
 from raftd.ha.base.notify import notify
 from raftd.ha.base.worker import Worker
@@ -54,16 +53,16 @@ def main(argv: Sequence[str]) -> int:
                 withdraw(name)
             case _:
                 write("usage: address keep|remove 192.0.2.10/24[/eth1]")
-                return ExitCode.USAGE
+                return USAGE
     except AddressError as problem:
         write(f"{_ERROR}{problem}")
         return problem.code
     except OSError as error:
         write(f"{_ERROR}cannot {argv[0]} the address: {error.strerror}")
-        return ExitCode.FAILED
+        return FAILED
     finally:
         log.join(_FLUSH_S)
-    return ExitCode.OK
+    return OK
 
 
 def _keep(name: str, warn: Callable[[str], None]) -> None:

@@ -7,10 +7,9 @@ systemd replaces each dash in NAME with a slash (%I, systemd.unit(5)): 192.0.2.1
 from __future__ import annotations
 
 import ipaddress
-from typing import NamedTuple
 
-from raftd.ha.address.errors import AddressError
-from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.address.errors import USAGE, AddressError
+from raftd.ha.address.records import NamedTuple
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -62,4 +61,4 @@ def _unit(name: str) -> str:
 
 
 def _wrong(message: str) -> AddressError:
-    return AddressError(message, ExitCode.USAGE)
+    return AddressError(message, USAGE)

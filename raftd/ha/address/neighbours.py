@@ -6,8 +6,8 @@ IPv4 uses ARP (RFC 826, RFC 5227), and IPv6 uses Neighbor Discovery (RFC 4861).
 
 from __future__ import annotations
 
+import _socket as socket
 import ipaddress
-import socket
 import struct
 
 from raftd.ha.address.kernel import Link, attach_filter

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import _socket as socket
 import os
-import socket
+from contextlib import closing
 
 
 def notify(message: str, timeout_s: float | None = None) -> None:
     """Send a notification to the service manager, if there is one. Raises OSError."""
     if address := os.environ.get("NOTIFY_SOCKET"):
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
+        with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as connection:
             path = f"\0{address[1:]}" if address[0] == "@" else address
             connection.settimeout(timeout_s)
             connection.sendto(message.encode(), path)
