@@ -242,6 +242,7 @@ async def _serve(
         nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.is_responsive)
         nursery.start_soon(process.collect_when_quiet)
+        nursery.start_soon(process.lock_memory_after, node.renewals.voter.first_lease)
         log.info(
             "%s started: raftd %s, listening on %s, data in %s",
             config.name,

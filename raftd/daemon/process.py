@@ -14,6 +14,7 @@ import trio
 from raftd import open_files
 from raftd.config import places
 from raftd.config.config import Config
+from raftd.memory_lock import lock_memory
 
 log = logging.getLogger("raftd.daemon")
 
@@ -64,6 +65,15 @@ def settle_memory() -> None:
     gc.set_threshold(*GC_THRESHOLDS)
     # glibc would keep free memory for each thread, although only one of them runs Python at a time.
     ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+
+
+async def lock_memory_after(first_lease: trio.Event) -> None:
+    """Lock the node's memory as soon as the renewal of a direct lease depends on the node.
+
+    The store stays evictable, because SQLite maps only the index of its write-ahead log."""
+    await first_lease.wait()
+    if warning := await trio.to_thread.run_sync(lock_memory, abandon_on_cancel=True):
+        log.warning("%s", warning)
 
 
 async def collect_when_quiet() -> None:

@@ -208,7 +208,7 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
     late = re.compile(
         r"^[ \t]+((?:import|from) (?:raftd|trio|pynng|msgspec)\b[^#\n]*[^#\s])", re.MULTILINE
     )
-    at_start = {"daemon/run.py", "daemon/formats.py", "ha/disk/main.py"}
+    at_start = {"daemon/run.py", "daemon/formats.py", "ha/disk/main.py", "ha/fence/main.py"}
     on_demand = {
         "ha/local/host.py": [
             "from raftd.ha.address.main import main",

@@ -45,3 +45,8 @@ def machine_cpu_seconds() -> float:
     """CPU time of all processes on this machine so far, including those that have ended."""
     fields = Path("/proc/stat").read_text().split(None, 9)[1:9]
     return sum(int(each) for number, each in enumerate(fields) if number not in {3, 4}) / _TICKS
+
+
+def locked_kib(pid: int) -> int:
+    """The address space that a process has locked. Without privileges, that is only some code."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmLck:")[2].split()[0])

@@ -11,6 +11,7 @@ from raftd.client import Client, SessionLost
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.node import Node
 from tests.support.paths import REPOSITORY
+from tests.support.processes import locked_kib
 from tests.support.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
 from tests.system.partitions import partitionable_cluster
 
@@ -36,6 +37,10 @@ def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -
         leader = cluster.start().wait_for_leader()
         node = cluster.others(leader)[0]
         with Client(node.socket, timeout=20) as client:
+            node.stop()
+            cluster.start()
+            client.put("no", "direct lease")
+            assert not any(locked_kib(each.pid) for each in cluster)
             with client.session() as session:
                 client.put("mine", "yes", lease=session)
                 for end in (node.stop, node.kill):
@@ -44,6 +49,7 @@ def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -
                     before = session.until
                     while session.until == before:
                         session.wait(0.1)  # raises SessionLost if it cannot be resumed in time
+                    wait_until(lambda: all(locked_kib(x.pid) for x in cluster), "memory is locked")
                 with program(node) as other:
                     assert other.stdout is not None
                     assert other.stdout.readline() == b"ready\n"

@@ -26,7 +26,6 @@ DEVICE_S = 10.0
 """How long to wait for the device, which may appear late during boot."""
 _STOP = {signal.SIGTERM, signal.SIGINT}
 _STACK_BYTES = 256 << 10
-_ALL_PAGES_ONCE_USED = 1 | 2 | 4  # mlockall(2): MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
 
 
 def main(argv: Sequence[str], top: str = "") -> int:
@@ -56,12 +55,12 @@ def main(argv: Sequence[str], top: str = "") -> int:
 def _keep(device: Device, files: WatchdogFiles) -> None:
     feeder = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
     _begin(feeder)
-    with suppress(OSError):
-        notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
     changes: SimpleQueue[frozenset[str]] = SimpleQueue()
     threading.stack_size(_STACK_BYTES)
     threading.Thread(target=_note, args=(changes, files), daemon=True).start()
     _avoid_delays()
+    with suppress(OSError):
+        notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
     must_end, late = False, frozenset[str]()
     while feeder.turn(must_end=must_end):
         if feeder.late != late:
@@ -92,9 +91,13 @@ def _avoid_delays() -> None:
     with suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
     with suppress(ImportError):
-        import ctypes  # noqa: PLC0415 - the first feed must not wait for it
+        from raftd.memory_lock import lock_memory  # noqa: PLC0415 - after the first feed
 
-        ctypes.CDLL(None).mlockall(_ALL_PAGES_ONCE_USED)
+        def lock() -> None:
+            if warning := lock_memory():
+                os.write(2, f"<4>{warning}\n".encode())
+
+        threading.Thread(target=lock, daemon=True).start()  # it waits for the disk
 
 
 def _note(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:

@@ -65,6 +65,8 @@ class Voter:
         self._index = -1
         self._voters: Voters = (), ()
         """The voters after that entry."""
+        self.first_lease = trio.Event()
+        """Set when this node first knows of a direct lease."""
         self._has_started = False
         """Whether the copy is as new as a linearizable read made after this node's start."""
         self._pause = trio.CancelScope()
@@ -115,6 +117,7 @@ class Voter:
     def _renew(self, ids: set[int], time: float) -> None:
         for id_ in ids:
             self._applier.no_sessions_at = -1  # even if this node has yet to apply the grant
+            self.first_lease.set()
             self._renewed[id_] = max(self._renewed.get(id_, time), time)
             if id_ in self._heard:
                 self._heard[id_] = max(self._heard[id_], time)
@@ -222,6 +225,8 @@ class Voter:
         self.leases = {lease.id: lease for lease in found.leases}
         ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
         self._applier.no_sessions_at = -1 if ids else index
+        if ids:
+            self.first_lease.set()
         self._renewed = {id_: self._renewed.get(id_, now) for id_ in ids}
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
         self._heard = {id_: time for id_, time in self._heard.items() if id_ in ids}

@@ -22,6 +22,7 @@ from raftd.ha.fence.device import TIMEOUT_S, Device
 from raftd.ha.fence.drivers import IPMI, UnusableWatchdog, find, load
 from raftd.ha.fence.feeder import GRACE_S, TURN_S, WatchdogFeeder
 from raftd.ha.fence.files import FenceFiles, WatchdogFiles
+from tests.support.processes import locked_kib
 from tests.support.waiting import wait_until
 
 
@@ -158,6 +159,7 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
     with subprocess.Popen(command) as feeder:
         try:
             wait_until(agent.has_watchdog_daemon, "the keeper")
+            wait_until(lambda: locked_kib(feeder.pid), "its memory is locked")
             assert subprocess.run(command, check=False).returncode == 6
             agent.save_fence(boot_time())
             wait_until(agent.reset_ms, "the note")
@@ -177,8 +179,9 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
 
 
 @pytest.mark.system
-def test_a_freeze_is_not_taken_for_a_request_to_stop(top, fifo):
-    program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
+def test_neither_a_freeze_nor_slow_locking_of_memory_ends_the_feeds(top, fifo):
+    program = "import time, raftd.memory_lock as m; m.lock_memory = lambda: time.sleep(600); "
+    program += f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
 
     def is_fed():
         assert feeder.poll() is None, "the watchdog daemon has exited"
