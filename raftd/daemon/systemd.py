@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -28,6 +29,7 @@ class ServiceManager:
         self._unsent: dict[str, str] = {}
         """The messages by their first variable, oldest first."""
         self._retry = Timer(bool)
+        self._feeder = threading.Thread()
         self._notifier = None
         if os.environ.get("NOTIFY_SOCKET"):
             with suppress(OSError):
@@ -53,6 +55,10 @@ class ServiceManager:
                 self._notifier.notify(message.encode(errors="replace").decode("latin-1"))
             except BlockingIOError:
                 self._retry = self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self._send)
+                if "WATCHDOG" in self._unsent and not self._feeder.is_alive():
+                    self._feeder = threading.Thread(target=_wait_and_feed, daemon=True)
+                    with suppress(RuntimeError):
+                        self._feeder.start()
                 return
             except OSError:
                 pass  # nobody listens any more
@@ -88,6 +94,13 @@ class ServiceManager:
             if alive():
                 self._tell("WATCHDOG=1")
             await trio.sleep(int(microseconds) / 1e6 / 3)
+
+
+def _wait_and_feed() -> None:
+    """Feed the watchdog as soon as systemd's queue has room. After a stall, systemd empties the
+    queue and then kills the services that are overdue, sooner than the next retry."""
+    with suppress(OSError), sdnotify.SystemdNotifier(debug=True).socket as connection:
+        connection.send(b"WATCHDOG=1")
 
 
 def status_line(report: NodeReport) -> str:

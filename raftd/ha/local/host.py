@@ -14,9 +14,9 @@ from contextlib import suppress
 
 from raftd.client.leases import boot_time
 from raftd.ha.address.interface import problem_with, withdraw
-from raftd.ha.base import notify as systemd
 from raftd.ha.base.background import Background
 from raftd.ha.base.log import Log
+from raftd.ha.base.notifier import Notifier
 from raftd.ha.base.plain_files import overwrite, remove, text_of
 from raftd.ha.local.command import Command, SystemctlCommand
 from raftd.ha.local.settings import load
@@ -30,6 +30,8 @@ _STOP = {signal.SIGTERM, signal.SIGINT}
 _SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP, signal.SIGURG}
 _FENCED_NICENESS = -15
 _FLUSH_S, _SETTLE_S = 1.0, 0.02
+_STATUS_LENGTH = 1000
+"""systemd ignores a notification of more than 4 KiB."""
 _SCRIPT_BYTES = 1 << 16
 _SPARED = "/run/raftd-elect/{}.spared"
 """A line for each service in `ExternalWorkloads.spared`: its name, and 1 or 0."""
@@ -57,8 +59,9 @@ class Host:
         """When systemd's watchdog was last fed."""
         self._watchdog_s = 0.0
         self._told = self._systemctl_error = ""
-        self._unsent = ""
-        """The status line that systemd has not received yet."""
+        self._notifier = Notifier()
+        self._status = self._watchdog = ""
+        """The two parts of each notification."""
         self._killers: dict[str, Command] = {}
         """The last `systemctl kill` for each unit whose control group is not accessible."""
         self._groups = Groups()
@@ -95,9 +98,9 @@ class Host:
         """Feed systemd's watchdog, and set its timeout. systemd replaces this process unless it
         calls this method again in time."""
         if now or watchdog_s != self._watchdog_s or self.now() >= self._fed + watchdog_s / 5:
-            watchdog = f"WATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1"
-            if _notify(f"{self._unsent}READY=1\n{watchdog}"):
-                self._fed, self._watchdog_s, self._unsent = self.now(), watchdog_s, ""
+            self._fed, self._watchdog_s = self.now(), watchdog_s
+            self._watchdog = f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1\n"
+            self._notifier.send(self._watchdog + self._status)
 
     def report_status(self, status: str) -> None:
         """Show a status in `systemctl status` and log it, unless it is unchanged."""
@@ -107,7 +110,8 @@ class Host:
             self.log(status)
 
     def status(self, line: str) -> None:
-        self._unsent = "" if _notify(f"STATUS={line}") else f"STATUS={line}\n"
+        self._status = f"STATUS={line[:_STATUS_LENGTH]}"
+        self._notifier.send(self._watchdog + self._status)
 
     def log(self, line: str) -> None:
         self._log.write(line)
@@ -236,11 +240,3 @@ def _signal(pids: Sequence[int], number: int) -> None:
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, number)
-
-
-def _notify(message: str) -> bool:
-    """Notify systemd without waiting, and return whether the message was sent."""
-    with suppress(OSError):
-        systemd.notify(message, timeout_s=0)
-        return True
-    return False

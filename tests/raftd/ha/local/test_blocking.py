@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -12,6 +13,7 @@ import threading
 import pytest
 
 from raftd.ha.base.log import Log
+from raftd.ha.base.notifier import Notifier
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.processes import Groups
 
@@ -30,6 +32,20 @@ def test_a_blocked_log_keeps_the_order_and_counts_what_it_drops():
         assert "dropped 801 messages" in next(lines)
         assert next(lines) == "last\n"
     os.close(writer)
+
+
+@pytest.mark.system
+def test_the_newest_notification_arrives_after_a_stall_without_a_further_call(monkeypatch):
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind("")
+        systemd.settimeout(30)
+        monkeypatch.setenv("NOTIFY_SOCKET", f"@{systemd.getsockname()[1:].decode()}")
+        notifier = Notifier()
+        for number in range(2000):
+            notifier.send(str(number))
+        assert notifier.backlog == 2
+        received = list(iter(lambda: int(systemd.recv(9)), 1999))
+        assert received == sorted(received)
 
 
 @pytest.mark.system

@@ -1,0 +1,30 @@
+"""`Notifier`: notifies systemd without waiting for it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftd.ha.base.notify import notify
+from raftd.ha.base.worker import Worker
+
+
+class Notifier(Worker):
+    """If systemd's queue is full, a thread waits for room. After a stall, systemd empties the queue
+    before it looks at timers, so only a waiting message keeps its watchdog from killing us."""
+
+    _newest = ""
+
+    def send(self, message: str) -> None:
+        """Send the process's complete state. It replaces any message that is still unsent."""
+        self._newest = message
+        with suppress(OSError):
+            with suppress(BlockingIOError):
+                if not self.backlog:
+                    notify(message, timeout_s=0)
+                    return
+            if self.backlog < 2:
+                self.submit(self._wait_and_send)
+
+    def _wait_and_send(self) -> None:
+        with suppress(OSError):
+            notify(self._newest)
