@@ -169,6 +169,15 @@ def test_the_status_line_has_role_term_leader_and_lag(given: NodeReport, line: s
 
 
 @pytest.mark.system
+async def test_the_watchdog_is_fed_as_soon_as_a_stalled_systemd_reads(systemd, manager):
+    for _ in range(2000):
+        manager.ready()
+    manager._tell("WATCHDOG=1")
+    systemd.settimeout(30)  # the event loop does not run meanwhile
+    assert set(iter(lambda: systemd.recv(99), b"WATCHDOG=1")) == {b"READY=1"}
+
+
+@pytest.mark.system
 async def test_a_stalled_systemd_gets_the_newest_messages_later(systemd, manager, autojump_clock):
     for _ in range(2000):
         manager.reloading()
