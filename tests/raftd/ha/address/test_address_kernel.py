@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from tests.support import syscalls
+from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.system
 BEGINNING = """
@@ -38,6 +39,7 @@ def until(condition):
 def keep(name=NAME, log=2):
     main.DIRECTORY = deadline.DIRECTORY = os.environ["RUN"]
     if not (pid := os.fork()):
+        signal.alarm(45)  # if the test fails, strace waits for this process
         os.dup2(log, 2)
         os._exit(main.main(["keep", name]))
     until(lambda: has(name.split("/")[0]))
@@ -97,7 +99,7 @@ for each in [*others[:2000], IP, *others[2000:]]:
     host.add(each, index, 32, 60)
 batches = [others[:1900], *([each] for each in others[1900:])][:{changes}]
 
-class Disturbed(socket.socket):
+class Disturbed(kernel.socket.socket):
     def send(self, request):
         super().send(request)  # the kernel prepares the first part of a dump immediately
         if request[4] == kernel._GET_ADDRESS and batches:
@@ -226,5 +228,11 @@ print(int(systemd.recv(999).split(b"USEC=")[1].split()[0]) < 24e6, stop(pid))
     assert printed(program, *syscalls.strace(tmp_path / "trace")) == ["True", "0"]
     traces = [each.read_text() for each in tmp_path.glob("trace.*")]
     (trace,) = [each for each in traces if "mlockall(" in each]
-    _, *lines = trace[trace.index("rt_sigaction(SIGTERM") :].splitlines()
+    lines = trace[trace.index(".deadline") :].splitlines()
     assert syscalls.blocking(lines, [tmp_path]) == []
+
+
+def test_the_program_starts_without_slow_modules():
+    program = "import sys, raftd.ha.address.main; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-Sc", program], cwd=REPOSITORY, text=True)
+    assert not {"enum", "re", "socket", "threading", "typing"} & {*loaded.split()}
