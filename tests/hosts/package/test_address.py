@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
+import time
 from ipaddress import ip_address
 
 import pytest
@@ -165,10 +168,40 @@ def test_an_address_with_two_prefix_lengths_is_on_one_host(three_hosts: Hosts) -
     second.until(f"systemctl is-active raftd-address@{ip}-25")
 
 
+def start_with_a_short_lease(host: Machine) -> None:
+    renew = (
+        "while sleep 0.2; do echo 7 $(($(cut -d. -f1 /proc/uptime) + 4))000 4000 0 >new;"
+        " mv new 192.0.2.10-24.deadline; done"
+    )
+    host.write("/run/renew", f"mkdir -p /run/raftd-elect; cd /run/raftd-elect; {renew}")
+    host.run("systemd-run", "sh", "/run/renew")
+    host.until("ls /run/raftd-elect/*.deadline")
+    host.run("systemctl", "start", IPV4[0])
+
+
 @pytest.mark.long
 def test_a_frozen_process_is_replaced_before_the_kernel_removes_its_address(host: Machine) -> None:
     unit, ip = IPV4
-    host.run("systemctl", "start", unit)
+    start_with_a_short_lease(host)
     host.sh(f"kill -STOP $(systemctl show {unit} -P MainPID)")
+    assert float(host.show(unit, "WatchdogUSec").removesuffix("s")) < 9
     host.until(f"test $(systemctl show {unit} -P NRestarts) = 1 && systemctl is-active {unit}")
     assert has(host, ip)
+
+
+@pytest.mark.long
+def test_an_address_outlasts_a_stalled_systemd_with_a_full_queue(host: Machine) -> None:
+    unit, ip = IPV4
+    start_with_a_short_lease(host)
+    pid = host.show(unit, "MainPID")
+    send = "socket(AF_UNIX, SOCK_DGRAM).sendto(b'X=1', MSG_DONTWAIT, '/run/systemd/notify')"
+    systemd = int(host.process_directory().name)
+    os.kill(systemd, signal.SIGSTOP)
+    try:
+        filled = host.run("python3", "-c", f"from socket import *\nwhile 1: {send}", check=False)
+        assert "BlockingIOError" in filled.stderr
+        time.sleep(10)  # longer than the lifetime and the watchdog's timeout
+        assert has(host, ip)
+    finally:
+        os.kill(systemd, signal.SIGCONT)
+    assert host.properties(unit, "MainPID", "SubState") == {"MainPID": pid, "SubState": "running"}
