@@ -27,8 +27,7 @@ from raftd.ha.address.maintainer import RENEWAL_S, AddressMaintainer
 from raftd.ha.address.name import parse
 from raftd.ha.address.neighbours import Neighbours
 from raftd.ha.base.log import Log
-from raftd.ha.base.notify import notify
-from raftd.ha.base.worker import Worker
+from raftd.ha.base.notifier import Notifier
 from raftd.memory_lock import lock_memory
 
 DIRECTORY = "/run/raftd-address"
@@ -87,41 +86,23 @@ def _keep(name: str, warn: Callable[[str], None]) -> None:
 
 def _run(maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours) -> None:
     """Take turns forever. Nothing here may wait for a disk, systemd or journald."""
-    ip, notifier = str(maintainer.place.ip), Worker()
+    ip, notifier = str(maintainer.place.ip), Notifier()
     sources = [changes.fileno(), neighbours.fileno()]
     told = notified = news = None
     while True:
         due = maintainer.turn(now := _now(), has_news=bool(news))
         link = maintainer.link if maintainer.is_added else None
         state = (link, maintainer.expires, maintainer.is_added or now // RENEWAL_S)
-        if state != notified and not notifier.backlog:
-            status = f"is on {link.name}\nREADY=1" if link else "is unavailable"
-            with suppress(OSError):  # the next turn tries again
-                _feed_watchdog(f"STATUS={ip} {status}", maintainer.expires - now, notifier)
-                notified = state
+        if state != notified:
+            status = f"is on {link.name}\nREADY=1" if link else "is withdrawn"
+            timeout_us = int(min(_WATCHDOG_S, maintainer.expires - now - _WATCHDOG_LEAD_S) * 1e6)
+            notifier.send(f"STATUS={ip} {status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1")
+            notified = state
         if (rivals := sorted(maintainer.rivals)) != told:
             _report_rivals(ip, told := rivals)
         news, _, _ = select.select(sources, [], [], max(0, due - _now()))
         if news:
             changes.forget()
-
-
-def _feed_watchdog(status: str, valid_s: float, notifier: Worker) -> None:
-    """Notify systemd without waiting.
-
-    If its queue is full, the notifier's thread waits for room. After a stall, systemd empties the
-    queue before it looks at timers, so this message keeps the watchdog from killing the process."""
-    timeout_us = int(min(_WATCHDOG_S, valid_s - _WATCHDOG_LEAD_S) * 1e6)
-    message = f"{status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1"
-
-    def wait_and_send() -> None:
-        with suppress(OSError):
-            notify(message)
-
-    try:
-        notify(message, 0)
-    except BlockingIOError:
-        notifier.submit(wait_and_send)
 
 
 def _exit_once(*_: object) -> None:
