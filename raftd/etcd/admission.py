@@ -29,11 +29,12 @@ from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client
 from raftd.http.listener import Listener
 from raftd.http.own_certificate import FAILURES, OwnCertificate, hosts_for
+from raftd.scheduler.pauses import growing_pauses
 
 log = logging.getLogger("raftd.etcd")
 
 LOOK_INTERVAL = 30.0
-"""Seconds between checks of the certificate's age and the host's addresses."""
+"""The most seconds between checks of the certificate's age and the host's addresses."""
 _UNLISTED = client_list.Client()
 
 
@@ -211,8 +212,8 @@ class Admission:
             self._tls = None
 
     async def _keep_renewed(self, own: OwnCertificate) -> None:
-        while True:
-            await trio.sleep(LOOK_INTERVAL)
+        for pause in growing_pauses(LOOK_INTERVAL):
+            await trio.sleep(pause)
             try:
                 await self._renew(own)
             except FAILURES as error:

@@ -110,7 +110,12 @@ class Listener:
             sock.setsockopt(*option)  # connections inherit them
         scope = trio.CancelScope()
         nursery.start_soon(self._accept, sock, address, scope)
-        return scope.cancel, port
+
+        def stop() -> None:
+            scope.cancel()
+            sock.shutdown(socket.SHUT_RD)  # frees the port before the task closes the socket
+
+        return stop, port
 
     async def _accept(self, sock: socket.socket, address: Address, scope: trio.CancelScope) -> None:
         with sock, scope:

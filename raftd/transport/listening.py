@@ -16,6 +16,7 @@ from contextlib import suppress
 import msgspec
 import trio
 
+from raftd.scheduler.pauses import growing_pauses
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected
 from raftd.transport.hosts import ResolvedHost, family_of, reason_of, resolve
@@ -26,7 +27,7 @@ log = logging.getLogger("raftd.transport")
 RETRY_INTERVAL = 0.5
 """Seconds between two checks whether a missing address has appeared."""
 NAME_INTERVAL = 30.0
-"""Seconds between two checks whether a name has other addresses."""
+"""The most seconds between two checks whether a name has other addresses."""
 NAME_PATIENCE = 1.0
 """Seconds that a starting node waits for the name server."""
 _PLACEHOLDERS = {"127.0.0.1", "127.0.1.1", "::1"}
@@ -69,8 +70,9 @@ class Listening:
 
     async def keep(self) -> None:
         """Repeat `update` for as long as that can change anything."""
+        pauses = growing_pauses(NAME_INTERVAL)
         while self.address.is_name or self.is_waiting:
-            await trio.sleep(RETRY_INTERVAL if self.is_waiting else NAME_INTERVAL)
+            await trio.sleep(RETRY_INTERVAL if self.is_waiting else next(pauses))
             try:
                 await self.update()
             except CannotListen as error:
