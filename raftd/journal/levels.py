@@ -186,4 +186,4 @@ def _message_lines(record: logging.LogRecord) -> list[str]:
 
 
 def _escape(match: re.Match[str]) -> str:
-    return match.group().encode("unicode_escape").decode()
+    return ascii(match.group())[1:-1]

@@ -6,7 +6,7 @@ The text of each interface is in the directory `interfaces`.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from importlib import resources
+from pathlib import Path
 from typing import Any
 
 SERVICE = "org.varlink.service"
@@ -45,5 +45,4 @@ class CallError(Exception):
 
 def interface_text(name: str) -> str:
     """Return the definition of one of `INTERFACES`, in the Varlink IDL."""
-    file = resources.files("raftd.varlink").joinpath("interfaces").joinpath(f"{name}.varlink")
-    return file.read_text("utf-8")
+    return (Path(__file__).parent / "interfaces" / f"{name}.varlink").read_text("utf-8")

@@ -11,6 +11,7 @@ import math
 import pwd
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from importlib import import_module
 
 from raftd.client.protocol import KV, LEASES
 from raftd.ha.base.failure import Failure
@@ -40,6 +41,8 @@ CHECK_S = 30.0
 """How often DRBD's options and the user ids are checked."""
 TTL_S = 20.0
 """The TTL of the lease for this host's report."""
+_NEEDED_LATER = ("ctypes", "encodings.unicode_escape", "subprocess", "unicodedata")
+"""Shared code imports these modules on demand, but an upgrade of Debian may remove them first."""
 
 
 class Replica:
@@ -61,6 +64,8 @@ class Replica:
         self._errors: dict[str, str] = {}
 
     def run(self) -> None:
+        for name in _NEEDED_LATER:
+            import_module(name)
         while not self._host.must_exit:
             self.step()
             self._pause()

@@ -14,7 +14,6 @@ import _io
 import fcntl
 import inspect
 import os
-import runpy
 import sqlite3
 import stat
 import sys
@@ -22,6 +21,8 @@ import threading
 import time
 import traceback
 from contextlib import suppress
+
+from tests.support import late_imports
 
 _IN_MEMORY = ("/proc/", "/sys/", "/dev/", "/memfd:")
 _FIRST_PARAMETERS = {"path", "fd", "src", "out_fd"}
@@ -147,4 +148,4 @@ def install():
 
 if __name__ == "__main__":
     install()
-    runpy.run_module("raftd", run_name="__main__")
+    late_imports.run_node()

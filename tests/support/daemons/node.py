@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.support import late_imports
 from tests.support.daemons.client import CallError, Client, NoAnswer, NoConnection
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
@@ -43,8 +44,9 @@ class Node:
         self.wrapper: Sequence[str] = ()
         """The beginning of the command for the next starts. It must exec the rest, as in `ip netns
         exec X`."""
-        self.program: Sequence[str] = ("-m", "raftd")
-        """The interpreter's arguments. Another program can observe raftd from within."""
+        self.program: Sequence[str] = ()
+        """The interpreter's arguments, for a program that observes raftd from within. By default,
+        a node of this source tree reports late imports."""
         self.environment: dict[str, str] = {}
         self._process: subprocess.Popen[bytes] | None = None
         self._expected: set[int] = set()
@@ -63,7 +65,8 @@ class Node:
         self._lives += 1
         self._expected = set()
         mercy = _ORPHANS_DIE if shutil.which(_ORPHANS_DIE[0]) else ()
-        command = [*self.wrapper, *mercy, sys.executable, *self.program, "run"]
+        module = "raftd" if "PYTHONPATH" in self.environment else late_imports.__name__
+        command = [*self.wrapper, *mercy, sys.executable, *(self.program or ("-m", module)), "run"]
         environment = {
             **{key: value for key, value in os.environ.items() if key != "RAFTD_LOG"},
             "PYTHONPATH": str(REPOSITORY),

@@ -22,6 +22,7 @@ from raftd.ha.fence.device import TIMEOUT_S, Device
 from raftd.ha.fence.drivers import IPMI, UnusableWatchdog, find, load
 from raftd.ha.fence.feeder import GRACE_S, TURN_S, WatchdogFeeder
 from raftd.ha.fence.files import FenceFiles, WatchdogFiles
+from tests.support.paths import REPOSITORY
 from tests.support.processes import locked_kib
 from tests.support.waiting import wait_until
 
@@ -152,15 +153,18 @@ def test_a_missing_module_is_loaded_and_a_failure_is_explained(top):
 
 
 @pytest.mark.system
-def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
+def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo, capfd):
     agent, note = FenceFiles("app.service", str(top)), top / "etc/raftd/elected/app.service.reset"
-    program = f"from raftd.ha.fence.main import main; exit(main(['dog'], {str(top)!r}))"
-    command = [sys.executable, "-c", program]
-    with subprocess.Popen(command) as feeder:
+    program = (
+        "import sys, raftd.ha.fence.main as m, tests.support.late_imports as late;"
+        f"late.report_from(m, 'notify'); sys.exit(m.main(['dog'], {str(top)!r}))"
+    )
+    command = [sys.executable, "-Sc", program]
+    with subprocess.Popen(command, cwd=REPOSITORY) as feeder:
         try:
             wait_until(agent.has_watchdog_daemon, "the keeper")
             wait_until(lambda: locked_kib(feeder.pid), "its memory is locked")
-            assert subprocess.run(command, check=False).returncode == 6
+            assert subprocess.run(command, cwd=REPOSITORY, check=False).returncode == 6
             agent.save_fence(boot_time())
             wait_until(agent.reset_ms, "the note")
             agent.save_fence(boot_time() + 1000)
@@ -174,6 +178,7 @@ def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo):
                 b"V",
                 False,
             )
+            assert "Traceback" not in capfd.readouterr().err
         finally:
             feeder.kill()
 
