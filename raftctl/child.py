@@ -11,10 +11,11 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
-import subprocess
-from collections.abc import Callable, Mapping, Sequence
+import socket
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
+from typing import NoReturn
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -29,51 +30,70 @@ _PR_SET_PDEATHSIG = 1
 def run(
     command: Sequence[str],
     more: Mapping[str, str] = MappingProxyType({}),
-    started: Callable[[int], None] = lambda _: None,
+    forked: Callable[[int, socket.socket], None] = lambda *_: None,
 ) -> int:
     """Run a command, forward signals to it, and return its exit status.
 
-    `more` is added to the command's environment, and `started` is called with its process ID.
-    Raises Failure if the command cannot be run."""
+    `more` is added to the command's environment. The command starts only after `forked` has
+    returned, which gets the process ID and the argument for `is_starting`. Raises Failure if the
+    command cannot be run."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _PASSED_ON | {signal.SIGCHLD})
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # SIG_IGN would discard the exit status
     try:
-        pid = _start(command, more, before)
-        started(pid)
-        status = _wait(pid)
-        while signal.sigtimedwait(_PASSED_ON, 0):
-            pass  # discard pending signals: the command has exited
-        return status
+        # subprocess would reveal the process ID only after execve(2), which can hang.
+        channel, other_end = socket.socketpair()
+        with channel, other_end:
+            if not (pid := os.fork()):
+                channel.close()
+                _execute(command, more, before, other_end)
+            other_end.close()
+            forked(pid, channel)
+            with suppress(ConnectionError):  # the child has been killed
+                channel.send(b"%d" % os.getpid())
+            status = _wait(pid)
+            while signal.sigtimedwait(_PASSED_ON, 0):
+                pass  # discard pending signals: the command has exited
+            with suppress(ConnectionError):
+                if problem := channel.recv(4096).decode():
+                    code = ExitCode(status) if status < 128 else ExitCode.CANNOT_RUN
+                    raise Failure(f"cannot run {command[0]}: {problem}", code)
+    except OSError as error:
+        raise Failure(f"cannot run {command[0]}: {error.strerror}", ExitCode.CANNOT_RUN) from None
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    return status
 
 
-def _start(command: Sequence[str], more: Mapping[str, str], mask: set[int | signal.Signals]) -> int:
-    prctl = ctypes.CDLL(None).prctl
-    prctl.argtypes = [ctypes.c_int, *[ctypes.c_ulong] * 4]
-    parent = os.getpid()
-
-    def before_exec() -> None:
-        prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-        if os.getppid() != parent:  # the parent was killed before prctl took effect
-            os._exit(ExitCode.FAILED)
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-
+def is_starting(channel: socket.socket) -> bool:
+    """Return whether the child has yet to execute the command, which closes the channel."""
     try:
-        # The command also inherits any other files that raftctl has inherited.
-        child = subprocess.Popen(  # noqa: S603 - the user's own command
-            command,
-            env={**os.environ, **more},
-            close_fds=False,
-            preexec_fn=before_exec,  # noqa: PLW1509 - there is no other thread yet
-        )
+        channel.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _execute(
+    command: Sequence[str], more: Mapping[str, str], mask: Iterable[int], channel: socket.socket
+) -> NoReturn:
+    """Become the command when the parent has sent its process ID, or reply why that fails.
+    The command also inherits any other files that raftctl has inherited."""
+    code = ExitCode.CANNOT_RUN
+    try:
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
+            signal.signal(number, signal.SIG_DFL)
+        if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        # The parent may have been killed before prctl took effect.
+        if channel.recv(20) == b"%d" % os.getppid():
+            os.execvpe(command[0], [*command], {**os.environ, **more})  # noqa: S606
     except (OSError, ValueError) as error:
-        is_missing = isinstance(error, FileNotFoundError)
-        code = ExitCode.NO_COMMAND if is_missing else ExitCode.CANNOT_RUN
-        message = f"cannot run {command[0]}: {getattr(error, 'strerror', None) or error}"
-        raise Failure(message, code) from None
-    child.returncode = 0  # `_wait` waits for it
-    return child.pid
+        code = ExitCode.NO_COMMAND if isinstance(error, FileNotFoundError) else code
+        channel.send(str(getattr(error, "strerror", None) or error).encode())
+    finally:
+        os._exit(code)
 
 
 def _wait(pid: int) -> int:

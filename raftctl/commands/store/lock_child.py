@@ -1,7 +1,8 @@
 """Runs a child command while a lock is held.
 
 The main thread waits for the command. A second thread listens to the daemon, and stops the command
-in time if the lock is lost.
+in time if the lock is lost. That thread waits for nothing else: further threads lock the memory and
+examine other processes.
 
 The command inherits a file that it does not use. The flock(2) lock on this file tells
 raftd and raftctl whether any process that inherited the file is still alive.
@@ -9,18 +10,20 @@ raftd and raftctl whether any process that inherited the file is still alive.
 
 from __future__ import annotations
 
+import _thread
 import fcntl
 import os
 import re
 import signal
+import socket
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
-from raftctl.child import run
+from raftctl.child import is_starting, run
 from raftd.client import blocking
 from raftd.client.leases import boot_time
 from raftd.client.locks import AsyncLock
@@ -28,10 +31,14 @@ from raftd.errors import LeaseLost
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import KILL_S, TERM_S
+from raftd.ha.base.plain_files import names_in, text_of
+from raftd.memory_lock import lock_memory
 
 _PAUSE_S = 0.1
 _PATIENCE_S = 1.0
 """How long to wait for leftover processes before printing a message about them."""
+_SHORT_S = 0.5
+"""raftctl locks its memory only for a command that runs longer than this."""
 _LOCKED = re.compile(r"^lock:.* FLOCK .* WRITE ", re.MULTILINE)
 
 
@@ -46,7 +53,14 @@ def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) ->
     file, probe = files
     os.set_inheritable(file, True)
     guard = _Guard(lock, file)
-    status = run(command, {"RAFTD_LOCK_TOKEN": str(lock.token)}, guard.watch)
+    try:
+        status = run(command, {"RAFTD_LOCK_TOKEN": str(lock.token)}, guard.watch)
+    except LeaseLost as error:
+        message = f"{command[0]} was not started: the lock was lost: {error.reason}"
+        raise Failure(message, ExitCode.LOCK_LOST) from error
+    except Failure:
+        guard.end()
+        raise
     os.close(file)
     _wait_for_others(probe, command[0])
     guard.end()
@@ -78,15 +92,22 @@ class _Guard:
         self._pid = 0
         self._path = os.readlink(f"/proc/self/fd/{file}")  # noqa: PTH115
         self._is_over = threading.Event()
+        self._unexamined: deque[tuple[str, int]] = deque()
+        """Process IDs, each with the signal to send if that process has inherited the lock."""
+        self._examining: set[str] = set()
 
-    def watch(self, pid: int) -> None:
+    def watch(self, pid: int, channel: socket.socket) -> None:
+        """Guard a child that has not started the command yet. Raises LeaseLost."""
         self._pid = pid
-        threading.Thread(target=self._guard, daemon=True).start()
+        blocking.run(self._lock.check())
+        threading.Thread(target=self._guard, args=(channel,), daemon=True).start()
+        with suppress(RuntimeError):  # too many threads
+            _thread.start_new_thread(lambda: self._is_over.wait(_SHORT_S) or lock_memory(), ())
 
     def end(self) -> None:
         self._is_over.set()
 
-    def _guard(self) -> None:
+    def _guard(self, channel: socket.socket) -> None:
         until = self._lock.until
         reason = "internal error in raftctl"
         try:
@@ -101,6 +122,8 @@ class _Guard:
         finally:
             if not self._is_over.is_set():
                 self.reason = reason
+                if is_starting(channel):  # it must never run, even if it would ignore SIGTERM
+                    _kill(self._pid, signal.SIGKILL)
                 self._stop(min(until - KILL_S, boot_time() + TERM_S - KILL_S))
 
     def _stop(self, kill_at: float) -> None:
@@ -108,27 +131,42 @@ class _Guard:
         while not self._is_over.is_set():
             if boot_time() >= kill_at:
                 self._send(signal.SIGKILL)
+            if self._unexamined:  # a new thread takes over from any thread that hangs
+                try:
+                    _thread.start_new_thread(self._signal_heirs, ())
+                except RuntimeError:  # too many threads: a risk of waiting is better than no signal
+                    self._signal_heirs()
             self._is_over.wait(_PAUSE_S)
 
     def _send(self, number: signal.Signals) -> None:
-        for pid in (self._pid, *self._heirs()):
-            with suppress(OSError):
-                os.kill(pid, number)
+        """Signal the command now, and queue the other processes for `_signal_heirs`."""
+        if not self._unexamined:
+            skipped = {str(self._pid), str(os.getpid()), *self._examining}
+            pids = filter(str.isdecimal, names_in("/proc"))
+            self._unexamined += [(pid, number) for pid in pids if pid not in skipped]
+        _kill(self._pid, number)
 
-    def _heirs(self) -> Iterator[int]:
-        """Yield the other processes that inherited the lock and that this user may inspect."""
-        for name in os.listdir("/proc"):  # noqa: PTH208 - names are all we want
-            if name.isdecimal() and int(name) not in {self._pid, os.getpid()}:
-                with suppress(OSError):
-                    if any(self._is_locked(name, file) for file in os.listdir(f"/proc/{name}/fd")):  # noqa: PTH208
-                        yield int(name)
+    def _signal_heirs(self) -> None:
+        """Signal the queued processes that inherited the lock and that this user may inspect."""
+        with suppress(IndexError):  # the queue is empty
+            while True:
+                pid, number = self._unexamined.popleft()
+                self._examining.add(pid)
+                if any(self._is_locked(pid, file) for file in names_in(f"/proc/{pid}/fd")):
+                    _kill(int(pid), number)
+                self._examining.discard(pid)
 
     def _is_locked(self, pid: str, file: str) -> bool:
         """Return whether descriptor `file` of the process holds the lock (fdinfo in proc(5)).
 
         raftd has the same file open, but has not locked it."""
-        with suppress(FileNotFoundError):  # it has just been closed
+        with suppress(OSError):  # it has just been closed, for example
             path = os.readlink(f"/proc/{pid}/fd/{file}")  # noqa: PTH115
             if path.removesuffix(" (deleted)") == self._path:
-                return _LOCKED.search(Path(f"/proc/{pid}/fdinfo/{file}").read_text()) is not None
+                return _LOCKED.search(text_of(f"/proc/{pid}/fdinfo/{file}")) is not None
         return False
+
+
+def _kill(pid: int, number: int) -> None:
+    with suppress(OSError):
+        os.kill(pid, number)
