@@ -51,6 +51,8 @@ class SqliteState:
         durable: bool = True,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
+        with suppress(OSError):  # A user who can read SQLite's files can block writes with a lock.
+            directory.chmod(0o700)
         self._path = directory / ("kv.db" if durable else "scratch.db")
         self._incoming = self._path.with_name(f"{self._path.name}.new")
         for left_over in (self._incoming, directory / "scratch.db", directory / "scratch.db.new"):

@@ -26,7 +26,7 @@ _NEEDED = (
 )
 """A standby needs these, so a disk must neither contain them nor be inside them."""
 _IMPORT = """mount -t ext4 "$1" "$3"; rmdir "$3/lost+found"
-cp --archive --no-target-directory "$2" "$3"; sync --file-system "$3"; umount "$3"
+cp --archive --no-target-directory "$2" "$3"; sync --file-system "$3"; umount --no-mtab "$3"
 """
 
 

@@ -6,18 +6,21 @@ has an error.
 
 from __future__ import annotations
 
+import os
 import re
+import stat
 from collections.abc import Sequence
 from contextlib import suppress
 
 from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.base.plain_files import text_of
+from raftd.ha.base.plain_files import DRBD_MAJOR, text_of
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
 
 PROGRAM = "/usr/lib/raftd/disk"
 RESOURCES = "/etc/drbd.d"
+LOCKS = "/var/lock"
 HEADER = "# Written by `raftctl disks add`, which overwrites any changes."
 _ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
 _JUST_CREATED = "0000000000000004"
@@ -70,6 +73,18 @@ def load_module() -> None:
         )
 
 
+def _claim(path: str) -> None:
+    """Replace a lock file of DRBD's tools if another user has created it first. Any user may do
+    that until drbdmeta has run once, and all commands for the device would then fail."""
+    with suppress(OSError):
+        if (found := os.lstat(path)).st_uid != os.geteuid():
+            new = f"{path}.{os.urandom(8).hex()}"
+            os.mknod(new, 0o600)
+            if stat.S_ISDIR(found.st_mode):
+                os.rename(path, f"{new}.old")  # noqa: PTH104 - a move would wait for pathlib
+            os.rename(new, path)  # noqa: PTH104
+
+
 class Drbd:
     """All methods raise Failure."""
 
@@ -84,6 +99,7 @@ class Drbd:
         return run("drbdadm", *words, self._copy.name)
 
     def meta(self, *words: str) -> str:
+        _claim(f"{LOCKS}/drbd-{DRBD_MAJOR}-{self._copy.minor}")
         where = (str(self._copy.minor), "v08", self._copy.device, "internal")
         return run("drbdmeta", "--force", *where, *words, timeout_s=300).strip()
 

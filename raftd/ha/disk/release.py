@@ -39,8 +39,8 @@ def demote(copy: Copy, clock: Clock) -> None:
             clock.sleep(0.1)
             for device, directory in reversed(mounts()):
                 if device == f"{DRBD_MAJOR}:{copy.minor}":
-                    with suppress(Failure):
-                        run("umount", "--recursive", directory, timeout_s=10)
+                    with suppress(Failure):  # Any user can lock the table that umount would update.
+                        run("umount", "--no-mtab", "--recursive", directory, timeout_s=10)
 
 
 def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:

@@ -10,7 +10,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from raftd.ha.disk import adding, devices, directory
+from raftd.ha.disk import adding, devices, directory, drbd
 from raftd.ha.local.files import Files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -151,3 +151,15 @@ def test_a_discard_that_cannot_connect_does_not_apply_to_a_later_connection(raft
     host.arrange(ALONE, PEER, ALONE)
     assert raftctl("disks", "discard", "shop", "--yes").code == 6
     assert [each.split()[1] for each in host.commands[-2:]] == ["connect", "disconnect"]
+
+
+@pytest.mark.parametrize("create", [Path.touch, Path.mkdir, lambda path: path.symlink_to("none")])
+def test_only_another_users_lock_file_for_drbds_tools_is_replaced(host, monkeypatch, create):
+    create(path := host.top / "drbd-147-100")
+    before = path.lstat()
+    for user in (before.st_uid, before.st_uid + 1):
+        assert path.lstat().st_ino == before.st_ino
+        monkeypatch.setattr(os, "geteuid", lambda user=user: user)
+        drbd.Drbd(host.copy).disk_id()
+    assert path.lstat().st_ino != before.st_ino
+    assert path.lstat().st_mode == 0o100600

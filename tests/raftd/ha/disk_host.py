@@ -131,6 +131,7 @@ def host(tmp_path):
         patch.setattr(copies, "RUN", str(tmp_path / "run/raftd-disk"))
         for module, name in (copies, "SAVED"), (drbd, "RESOURCES"), (directory, "UNITS"):
             patch.setattr(module, name, str(tmp_path / name))
+        patch.setattr(drbd, "LOCKS", str(tmp_path))
         patch.setattr(files, "TOP", str(tmp_path))
         patch.setattr(Session, "call", fake.call)
         patch.setattr(subprocess, "Popen", fake.start)

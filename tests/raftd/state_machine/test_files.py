@@ -487,3 +487,9 @@ def test_a_checkpoint_copies_nothing_from_a_log_that_is_reset_under_it(tmp_path,
     assert file.stat().st_size > size
     store.check()
     store.close()
+
+
+def test_other_users_cannot_open_and_lock_the_files(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    SqliteState(tmp_path).close()
+    assert tmp_path.stat().st_mode & 0o777 == 0o700
