@@ -6,6 +6,7 @@ slow name server works. Its last response stays in use until there is a new one.
 
 from __future__ import annotations
 
+import encodings.idna  # noqa: F401 - socket and ssl would load it late, perhaps after an upgrade
 import ipaddress
 import math
 import os
