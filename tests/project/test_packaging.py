@@ -201,27 +201,17 @@ def test_systemd_does_not_restart_a_node_if_that_cannot_help() -> None:
 
 def test_a_running_daemon_imports_no_further_modules() -> None:
     """An upgrade replaces the modules of running daemons. What they import later would have another
-    version. Only the command line may import later, before it starts a daemon.
-
-    An agent loads the code for addresses and for its settings file only if it needs them, which
-    saves memory. packaging/compat/README.md lists these modules, which must keep their names."""
+    version. Only the command line may import later, before it starts a daemon."""
     late = re.compile(
         r"^[ \t]+((?:import|from) (?:raftd|trio|pynng|msgspec)\b[^#\n]*[^#\s])", re.MULTILINE
     )
     at_start = {"daemon/run.py", "daemon/formats.py", "ha/disk/main.py", "ha/fence/main.py"}
-    on_demand = {
-        "ha/local/host.py": [
-            "from raftd.ha.address.main import main",
-            "from raftd.ha.address.interface import problem_with",
-        ],
-        "ha/local/settings.py": ["from raftd import toml_file"],
-    }
     for file in (REPOSITORY / "raftd").rglob("*.py"):
         name = str(file.relative_to(REPOSITORY / "raftd"))
         if file.parent.name not in {"cli", "setup", "offline"} and name not in at_start:
             text, *for_types = file.read_text().split("if TYPE_CHECKING:")
             text += "".join(each.partition("\n\n")[2] for each in for_types)
-            assert late.findall(text) == on_demand.get(name, []), file
+            assert late.findall(text) == [], file
 
 
 @pytest.mark.system

@@ -21,7 +21,6 @@ _IN_MEMORY = ("/run/", "/proc/", "/sys/", "/memfd:", "/dev/shm/", "/dev/null/")
 _LOCKS_A_PROCESS = re.compile(r"/proc/\d+/(environ|cmdline|maps|stat|fd|fdinfo|exe|cwd|root)\b")
 _WAITS = re.compile(
     r"write\w*\([12]\b|flock\((?!.*LOCK_(NB|UN))|fcntl\(.*SETLKW|ioctl\(.*SIOCGIFINDEX"
-    r"|futex\(.*FUTEX_WAIT_BITSET\w*(\|\w+)?, \d+, NULL"
 )
 
 
