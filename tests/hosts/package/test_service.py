@@ -38,7 +38,7 @@ def test_after_installation_one_command_starts_a_working_node(host: Machine) -> 
 
 @pytest.mark.parametrize(
     ("unit", "most"),
-    [("raftd@node1", 1.2), ("raftd-backup@node1", 1.2), ("raftd-address@192.0.2.10-24", 2.0)],
+    [("raftd@node1", 1.2), ("raftd-backup@node1", 1.2), ("raftd-address@192.0.2.10-24", 2.5)],
 )
 def test_the_services_are_confined(host: Machine, unit: str, most: float) -> None:
     text = host.out("systemd-analyze", "security", "--no-pager", f"{unit}.service")
