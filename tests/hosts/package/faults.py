@@ -45,34 +45,41 @@ _LOADS = {
 }
 
 
-def add_data_disk(host):
+@contextmanager
+def loop_device(image, *options):
+    """Yield a new loop device. The kernel deletes it after the block, once it is not mounted."""
+    attach = ["losetup", "--find", "--show", *options, image]
+    device = Path(subprocess.check_output(attach, text=True).strip())
+    with device.open("rb"):
+        subprocess.run(["losetup", "--detach", device], check=True)
+        yield device
+
+
+def add_data_disk(host, where=DATA):
     """Mount a new ext4 file system on a loop device for raftd's data, until the host's next boot.
 
     The kernel deletes the device and its image when the host stops."""
     with tempfile.NamedTemporaryFile(dir="/var/tmp", prefix="raftd-disk-") as image:
         image.truncate(_DISK_BYTES)
         subprocess.run(["mkfs.ext4", "-q", "-E", "lazy_journal_init", image.name], check=True)
-        attach = ["losetup", "--find", "--show", "--direct-io=on", image.name]
-        device = Path(subprocess.check_output(attach, text=True).strip())
-    try:
-        number = device.stat().st_rdev
-        os.mknod(host.process_directory() / "root/dev/data", stat.S_IFBLK | 0o600, number)
-        host.sh(f"mkdir -p /{DATA}; mount -o noinit_itable /dev/data /{DATA}")
-    finally:
-        subprocess.run(["losetup", "--detach", device], check=True)
+        with loop_device(image.name, "--direct-io=on") as device:
+            node = host.process_directory() / "root/dev/data"
+            node.unlink(missing_ok=True)
+            os.mknod(node, stat.S_IFBLK | 0o600, device.stat().st_rdev)
+            host.sh(f"mkdir -p /{where}; mount -o noinit_itable /dev/data /{where}")
 
 
 @contextmanager
-def frozen_disk(host):
+def frozen_disk(host, where=DATA):
     """Block all writes to the file system of `add_data_disk`."""
     root = host.process_directory() / "root"
-    if (root / DATA).stat().st_dev != (root / "dev/data").stat().st_rdev:
-        raise Failed(f"/{DATA} of {host.name} is not on its loop device")
+    if (root / where).stat().st_dev != (root / "dev/data").stat().st_rdev:
+        raise Failed(f"/{where} of {host.name} is not on its loop device")
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    command = ["sh", "-c", _FREEZE, root / DATA]
+    command = ["sh", "-c", _FREEZE, root / where]
     with subprocess.Popen(command, start_new_session=True, **pipes) as freezer:
         if not freezer.stdout.readline():
-            raise Failed(f"cannot freeze /{DATA} of {host.name}")
+            raise Failed(f"cannot freeze /{where} of {host.name}")
         yield
 
 

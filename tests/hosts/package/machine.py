@@ -34,7 +34,8 @@ mount --make-rprivate /
 mkdir -p /run/systemd/nspawn
 mount -t tmpfs tmpfs /run/systemd/nspawn
 cd /run/systemd/nspawn
-mkdir changes work disk
+mkdir changes work disk system
+if [ -b "$tree" ]; then mount -o ro "$tree" system; tree=system; fi
 mount -t overlay -o "lowerdir=$tree,upperdir=changes,workdir=work" overlay disk
 export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 boot() {
@@ -63,6 +64,13 @@ def hierarchies() -> list[Path]:
     found = [top for top in (CGROUPS / "unified", CGROUPS / "systemd") if top.is_dir()]
     unified, *others = found or [CGROUPS]
     return [Path(os.environ.get(OWN_GROUP, unified)), *others]
+
+
+def resource_groups() -> dict[str, Path]:
+    """Return this process's writable groups in the memory and blkio controllers of cgroup v1."""
+    rows = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
+    own = {name: CGROUPS / name / path[1:] for _, name, path in rows if name in {"memory", "blkio"}}
+    return {name: group for name, group in own.items() if os.access(group, os.W_OK)}
 
 
 class Failed(AssertionError):
@@ -101,10 +109,16 @@ class Machine:
         self, root: Path, shared: Path, log: Path, *, network: str = "", name: str = ""
     ) -> None:
         """`network` is a network namespace with a bridge br0, which the machine joins. Without it,
-        the machine has only the loopback."""
+        the machine has only the loopback. If `root` is a block device instead of a tree, the
+        machine has its own page cache, and may lock memory."""
         self.name = name or f"raftd{os.getpid()}n{next(_NUMBERS)}"
         self._log = log
-        self._groups = [top / f"{self.name}-{network or os.getpid()}" for top in hierarchies()]
+        self.root = root
+        own = f"{self.name}-{network or os.getpid()}"
+        tops = resource_groups() if root.is_block_device() else {}
+        self.resources = {controller: top / own for controller, top in tops.items()}
+        """The control groups that account for the machine's memory and disk, by controller."""
+        self._groups = [top / own for top in (*hierarchies(), *tops.values())]
         for group in self._groups:
             group.mkdir(exist_ok=True)
         enter = ["nsenter", f"--net=/run/netns/{network}"] if network else []
@@ -116,6 +130,7 @@ class Machine:
                     *("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
                     *("sh", "-ec", _START, "sh", root),
                     *(f"--machine={self.name}", *link, f"--bind-ro={shared}:/shared"),
+                    *(["--capability=CAP_IPC_LOCK"] if self.resources else []),
                 ],
                 env={**os.environ, "GROUPS_OF_MACHINE": " ".join(map(str, self._groups))},
                 stdin=subprocess.PIPE,
@@ -237,20 +252,19 @@ class Machine:
         self.until("systemctl is-system-running | grep -Eqx 'running|degraded'")
         self._booted = pid or 0
 
+    def inside(self, *command: str) -> list[str]:
+        """Return a command line that runs `command` in the machine."""
+        group = self.resources.get("memory")  # A cached page belongs to its first reader's group.
+        join = ("sh", "-ec", 'echo 0 >"$0/tasks"; exec "$@"', str(group)) if group else ()
+        environment = ("env", "-C", "/", "-i", _PATH, "DEBIAN_FRONTEND=noninteractive")
+        return [*join, *self._enter("--all", "--"), *environment, *command]
+
     def run(
         self, *command: str, check: bool = True, user: str = "", text: str = ""
     ) -> subprocess.CompletedProcess[str]:
         """Run a command in the machine, as root or as `user`, with `text` as its input."""
         become = ["setpriv", f"--reuid={user}", "--init-groups", "--reset-env"] if user else []
-        done = _run(
-            [
-                *self._enter("--all", "--"),
-                *("env", "-C", "/", "-i", _PATH, "DEBIAN_FRONTEND=noninteractive"),
-                *become,
-                *command,
-            ],
-            text,
-        )
+        done = _run(self.inside(*become, *command), text)
         if check and done.returncode != 0:
             said = f"{done.stdout}{done.stderr}\n{self.journal()}"
             raise Failed(f"{self.name}: {' '.join(command)}: status {done.returncode}: {said}")
