@@ -17,25 +17,24 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from operator import methodcaller
 from pathlib import Path
 
-from tests.hosts.chaos import shapes
-from tests.hosts.chaos.actions import ACTIONS
+from tests.hosts.chaos import memory, shapes
+from tests.hosts.chaos.actions import ACTIONS, troubles
 from tests.hosts.chaos.failover import check_healing
 from tests.hosts.chaos.lab import Lab
 from tests.hosts.chaos.properties import Violation
-from tests.hosts.chaos.rounds import play
+from tests.hosts.chaos.rounds import SHORTEST_ROUND_S, play
+from tests.hosts.chaos.schedule import rounds
 from tests.hosts.package import debian
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.long_run import say
 from tests.hosts.package.machine import Failed
 
 JOURNALS = Path("build/chaos")
-_ORDER = {"needrestart-on-all": -1, "power-cut-of-all": 1}
-"""Only the first action of a round can check that nothing moves. A power cut leaves no host."""
 
 
 def parse() -> argparse.Namespace:
@@ -56,14 +55,11 @@ def parse() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def rounds(seed: int, names: Sequence[str]) -> Iterator[list[str]]:
-    """One to three actions for each round. None is repeated before all have had their turn."""
-    chance = random.Random(seed)
-    decks = (chance.sample(names, len(names)) for _ in itertools.count())
-    cards = itertools.chain.from_iterable(decks)
-    while True:
-        hand = itertools.islice(cards, chance.choice((1, 2, 2, 3)))
-        yield sorted(hand, key=lambda name: _ORDER.get(name, 0))
+def needs_disks(options: argparse.Namespace) -> bool:
+    """Return whether the run can reach a round with memory pressure. Creating disks takes time."""
+    last = options.round + int(options.minutes * 60 / SHORTEST_ROUND_S)
+    hands = itertools.islice(rounds(options.seed, options.actions), options.round - 1, last)
+    return any(troubles.TROUBLES.get(names[0]) == "memory-pressure" for names in hands)
 
 
 def start_agents(lab: Lab) -> None:
@@ -135,6 +131,12 @@ def main() -> int | str:
         return reason
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # leave no hosts behind
     say(f"seed {options.seed}, {options.suite}")
+    for action in options.actions.copy():
+        if reason := troubles.why_not(action):
+            say(f"skipping {action}: {reason}")
+            options.actions.remove(action)
+    if not options.actions:
+        return "none of the actions can run on this machine"
     with tempfile.TemporaryDirectory() as name:
         shared = Path(name)
         package = Path(shutil.copy(os.environ[debian.PACKAGE], shared / "raftd.deb"))
@@ -144,7 +146,8 @@ def main() -> int | str:
                 say("this package has no fencing")
                 chosen = [each for each in chosen if not each.is_fenced]
             shapes.install(tree, chosen)
-            with Hosts.boot(tree, shared, shared) as hosts:
+            system = memory.disks(tree) if needs_disks(options) else nullcontext({})
+            with system as disks, Hosts.boot(tree, shared, shared, disks) as hosts:
                 lab = Lab(hosts, chosen)
                 try:
                     say(f"seed {options.seed}: no violation; {run(lab, options)}")

@@ -87,7 +87,7 @@ def _check_broken_standbys(lab: Lab, shape: Shape, broken: set[str]) -> str:
     Nothing is done on the broken hosts, and no raftctl command changes anything."""
     names = " and ".join(sorted(broken))
     lab.note(f"{shape.name} counts as broken on {names}, and must still fail over")
-    unit = shape.service if shape.only_addresses_move else shape.agent
+    unit = shape.service if shape.only_addresses_move and shape.has_check else shape.agent
     others = sorted(
         set(lab.hosts) - broken, key=lambda each: each in lab.observer.parts[shape.name]
     )

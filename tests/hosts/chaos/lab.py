@@ -11,7 +11,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,10 @@ class Lab:
         self.situation = Situation()
         self.harmed: Places = set()
         """Where an action may have made a set fail, so that the host may count as broken."""
+        self.troubles = {node: ExitStack() for node in hosts}
+        """Closing a host's stack removes its trouble."""
+        self.unstable: dict[Shape, str] = {}
+        """The losses of addresses that are violations unless the set's check has failed."""
         self.steps: list[str] = []
         self.longest_recovery_s = 0.0
         self.outages_reported = 0
@@ -78,6 +82,8 @@ class Lab:
             yield
         finally:
             self._is_over.set()
+            for node in self.hosts:
+                self.end_trouble(node)
             for thread in threads:
                 thread.join()
             if self._errors:  # it explains whatever else has gone wrong since
@@ -119,9 +125,14 @@ class Lab:
         if self._is_over.wait(seconds):
             raise self._errors[0]
 
+    def end_trouble(self, node: str) -> None:
+        with self._power:
+            self.troubles[node].close()
+
     def cut_power(self, node: str) -> None:
         with self._power:
             self.situation.off.add(node)
+            self.end_trouble(node)  # A process that waits for a frozen disk cannot be killed.
             self.hosts.power_off(node)
             self._watchdogs[node].lose_power()
 
@@ -161,7 +172,10 @@ class Lab:
         """Record that everything is repaired, and wait until each set answers."""
         # A mount stays a moment longer than the process that has used it.
         # The watchdog may still reset a host, for what has happened before.
-        self.situation = Situation(self.situation.off, mount_in_use=self.situation.mount_in_use)
+        old = self.situation
+        self.situation = Situation(
+            old.off, mount_in_use=old.mount_in_use, slow_systemd=old.slow_systemd
+        )
         self.pause(max(0, max(self._reset_allowed.values()) + 2 * TIMEOUT_S - time.monotonic()))
         self.bring_up()
         self.acted = time.monotonic()
@@ -174,8 +188,8 @@ class Lab:
 
     def units(self) -> dict[str, dict[str, Any]]:
         """Return what `raftctl units` reports, by unit. It is empty without a quorum."""
-        for host in self.hosts.values():
-            done = host.run("raftctl", "units", "-ojson", check=False)
+        for node in sorted(self.hosts.keys() - self.situation.troubled):
+            done = self.hosts[node].run("raftctl", "units", "-ojson", check=False)
             if done.returncode == 0:
                 return {each["unit"]: each for each in map(json.loads, done.stdout.splitlines())}
         return {}
@@ -192,12 +206,24 @@ class Lab:
                 raise Violation(f"{shape.unit} has two holders: {parts}")
             if moved := situation.forbidden_move(shape, parts):
                 raise Violation(f"{shape.unit} has moved to {moved} without a fault")
+            self._check_stable(situation, shape)
             if not situation.must_serve(shape, parts):
                 self._excused[shape.name] = now
             since = max(self.observer.answered[shape.name], self._excused[shape.name], self.acted)
             self.longest_recovery_s = max(self.longest_recovery_s, now - since)
             if now - since > RECOVERY_S:
                 raise Violation(f"{shape.unit} could run, but gave no answer for {RECOVERY_S} s")
+
+    def _check_stable(self, situation: Situation, shape: Shape) -> None:
+        node, parts = situation.stable.get(shape.name), self.observer.parts
+        if shape in self.unstable or not situation.lost_addresses(shape, parts[shape.name]):
+            return
+        self.observer.look()  # The kernel's list can skip an address while another one changes.
+        if lost := situation.lost_addresses(shape, parts[shape.name]):
+            loss = f"{shape.unit} is not stable: {node} has lost {', '.join(sorted(lost))}"
+            if not (shape.has_check and node in situation.slow_probes):
+                raise Violation(loss)
+            self.unstable[shape] = loss
 
     def _check_watchdogs(self) -> None:
         with self._power:
@@ -238,6 +264,8 @@ class Lab:
 
     def findings(self, node: str) -> list[dict[str, Any]]:
         """Empty if the host says OK. A LINGERING finding would hide each wrong OK meanwhile."""
+        if node in self.situation.troubled:
+            return [{"code": "no-status", "cause": "raftctl may hang on this host"}]
         host = self.hosts[node]
         check = host.run("raftctl", "status", "--check", check=False)
         if check.returncode == 0:

@@ -1,6 +1,7 @@
 """What must hold, in a `Situation` that the actions have made. No IO.
 
-1. Two hosts never have parts of one set, except a mount that is in use, in a set without fencing.
+1. Two hosts never have parts of one set. In a set without fencing, a mount may stay while it is in
+   use, and a mount or a socket may stay while systemd cannot run.
 2. If a quorum and a host that can run the set exist, clients get an answer within RECOVERY_S of the
    last action. This does not hold while the set is held, its holder cannot stop it, or its holder's
    set differs.
@@ -13,8 +14,10 @@
 6. OK means that failover would work: if the status is OK and a holder loses power, the host that
    `raftctl units` showed as NEXT takes over. A fault that only a start can reveal is exempt.
 7. needrestart and `systemctl enable` move no set. An enabled set is reported within NOTICE_S.
+8. Stable: during a trouble (actions/troubles.py) without a partition, an address neither moves nor
+   disappears, unless its check fails. Only memory pressure gives a check a reason to fail.
 
-For 2 and 3, a frozen service counts only if it has a check.
+For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """
 
 from __future__ import annotations
@@ -62,16 +65,31 @@ class Situation:
     frozen_keepers: set[str] = field(default_factory=set)
     stays: dict[str, str] = field(default_factory=dict)
     """For each set that must not move, its host."""
+    stable: dict[str, str] = field(default_factory=dict)
+    """For each set whose addresses must be present all the time, its host."""
+    troubled: set[str] = field(default_factory=set)
+    """Hosts on which any command may hang."""
+    slow_systemd: set[str] = field(default_factory=set)
+    """Hosts whose systemd may be unable to unmount a file system or close a socket in time."""
+    slow_probes: set[str] = field(default_factory=set)
+    """Hosts on which the probes of a healthy service may time out."""
+
+    def lost_addresses(self, shape: Shape, parts: Parts) -> set[str]:
+        """Return the addresses that had to stay on their host, but are not there."""
+        node = self.stable.get(shape.name)
+        return set(shape.addresses) - parts.get(node, set()) if node else set()
 
     def forbidden_move(self, shape: Shape, parts: Parts) -> str | None:
         """Return the host to which the set has moved, if it had to stay."""
         return next((node for node in parts if node != self.stays.get(shape.name, node)), None)
 
     def are_two_holders(self, shape: Shape, parts: Parts) -> bool:
-        def only_cannot_unmount(node: str) -> bool:
+        def is_excused(node: str) -> bool:
+            if node in self.slow_systemd:
+                return parts[node] <= {shape.mount, shape.socket}
             return parts[node] == {shape.mount} and (node, shape.name) in self.mount_in_use
 
-        return sum(shape.is_fenced or not only_cannot_unmount(node) for node in parts) > 1
+        return sum(shape.is_fenced or not is_excused(node) for node in parts) > 1
 
     def may_reset(self, node: str, shape: Shape) -> bool:
         if not shape.is_fenced:
@@ -79,7 +97,7 @@ class Situation:
         if node in self.frozen_keepers:
             return True
         cannot_stop = (node, shape.name) in self.mount_in_use | self.frozen_agents
-        return cannot_stop and node not in self._sure_of_a_quorum()
+        return (cannot_stop or node in self.slow_systemd) and node not in self._sure_of_a_quorum()
 
     def must_serve(self, shape: Shape, parts: Parts) -> bool:
         if shape.name in self.held or self.is_frozen_unseen(shape, parts):
@@ -95,7 +113,10 @@ class Situation:
         return bool(able)
 
     def is_frozen_unseen(self, shape: Shape, parts: Parts) -> bool:
-        return not shape.has_check and any((node, shape.name) in self.frozen for node in parts)
+        is_frozen = any((node, shape.name) in self.frozen for node in parts)
+        # A timer has no parts between its runs, so it may be on any host.
+        may_be_blocked = any(node in parts or not parts for node in self.troubled - self.impaired)
+        return not shape.has_check and (is_frozen or may_be_blocked)
 
     def _sure_of_a_quorum(self) -> list[str]:
         """The hosts that reach the leader, whichever host of a quorum that is."""

@@ -15,6 +15,7 @@ from tests.hosts.package.hosts import ADDRESSES
 
 FAILOVER_S = 22
 """After this long, a lease that nobody has renewed is over."""
+SHORTEST_ROUND_S = 3
 
 
 class NotNow(Exception):
@@ -98,13 +99,13 @@ def action(function: Callable[[Round], None]) -> Callable[[Round], None]:
 
 
 def play(lab: Lab, chance: random.Random, names: Sequence[str]) -> None:
-    """A third of the rounds are repaired in the middle of the failover.
+    """A third of the rounds without a trouble are repaired in the middle of the failover.
 
     A status of OK is always tested during a lasting fault, and after a third of the repairs."""
     gaps = [chance.choice((0, 1, 5, 15)) * chance.random() for _ in names]
     is_brief, brief_s = chance.random() < 1 / 3, chance.uniform(0, FAILOVER_S)
     tests_repair = chance.random() < 1 / 3
-    this = Round(lab, chance)
+    this, start = Round(lab, chance), time.monotonic()
     for name, gap in zip(names, [0, *gaps], strict=False):
         lab.pause(gap)
         try:
@@ -114,15 +115,16 @@ def play(lab: Lab, chance: random.Random, names: Sequence[str]) -> None:
         this.is_undisturbed = False
     noticed_at = time.monotonic() + FAILOVER_S
     is_lasting = lab.situation != Situation()
-    if is_brief and is_lasting:
+    if is_brief and is_lasting and not lab.situation.troubled:
         lab.pause(brief_s)
     else:
-        lab.pause(FAILOVER_S if is_lasting else 3)
+        lab.pause(FAILOVER_S if is_lasting else SHORTEST_ROUND_S)
         lab.wait_for_outcome()
         if is_lasting:
             check_next_takes_over(lab, this.pick)
     this.repair()
     check_healing(lab)
+    lab.pause(max(0, start + SHORTEST_ROUND_S - time.monotonic()))
     if tests_repair:
         lab.pause(max(0, noticed_at - time.monotonic()))
         check_next_takes_over(lab, this.pick)

@@ -13,6 +13,7 @@ from tests.hosts.package.hosts import CLIENT
 
 _PACKAGES = ("mariadb-server", "iproute2", "needrestart", "docker.io", "busybox-static")
 UNITS = "/etc/systemd/system"
+BLOCK = "/usr/local/sbin/block"
 TICK_PORT = 9000
 WATCHDOG = "standin"
 KEEPER = f"raftd-fence@{WATCHDOG}"
@@ -55,6 +56,11 @@ class Shape(NamedTuple):
     @property
     def has_check(self) -> bool:
         return "[check]" in self.settings
+
+    @property
+    def is_bare_address(self) -> bool:
+        """Whether raftd knows nothing about the service that answers at the address."""
+        return self.only_addresses_move and not self.has_check
 
     @property
     def is_fenced(self) -> bool:
@@ -169,6 +175,15 @@ _ADDRESSES = Shape(
     settings='[check]\nhttp = "http://127.0.0.1:8004/"\n',
     only_addresses_move=True,
 )
+_VIP = Shape(
+    "vip",
+    "raftd-address@192.0.2.15-24.service",
+    "vip.service",
+    {f"{UNITS}/vip.service": f"{_server('vip', 8008)}{_INSTALL}"},
+    port=8008,
+    addresses=("192.0.2.15",),
+    only_addresses_move=True,
+)
 _TIMER = Shape(
     "timer",
     "timer.target",
@@ -208,7 +223,18 @@ _CONTAINER = Shape(
     slice="machine-web.slice",
     setup="systemctl enable --now docker; tar -C /bin -c busybox | docker import - web",
 )
-_ALL = (_PLAIN, _RESTARTING, _MARIADB, _SOCKET, _MOUNT, _FENCED, _ADDRESSES, _TIMER, _CONTAINER)
+_ALL = (
+    _PLAIN,
+    _RESTARTING,
+    _MARIADB,
+    _SOCKET,
+    _MOUNT,
+    _FENCED,
+    _ADDRESSES,
+    _TIMER,
+    _CONTAINER,
+    _VIP,
+)
 SHAPES = {each.name: each for each in _ALL}
 
 
@@ -228,11 +254,14 @@ def install(tree: Path, shapes: Iterable[Shape]) -> None:
     def systemctl(*words: str) -> None:
         subprocess.run(["chroot", tree, "systemctl", *words], check=True, capture_output=True)
 
-    server = f"#!/usr/bin/python3 -IS\n{Path(__file__).with_name('serve.py').read_text()}"
+    def script(name: str) -> str:
+        return f"#!/usr/bin/python3 -IS\n{Path(__file__).with_name(name).read_text()}"
+
+    write(BLOCK, script("block.py"))
     systemctl("disable", "mariadb", "docker.service", "docker.socket", "containerd")
     for shape in shapes:
         if shape.name not in _PACKAGED_PROGRAMS:
-            write(shape.program, server)
+            write(shape.program, script("serve.py"))
         for path, text in shape.files.items():
             write(path, text)
         if shape.settings:

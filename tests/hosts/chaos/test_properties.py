@@ -58,3 +58,24 @@ def test_a_set_may_move_unless_it_must_stay():
     assert stays.forbidden_move(MOUNT, {"node1": {MOUNT.service}}) is None
     assert stays.forbidden_move(MOUNT, {}) is None
     assert stays.forbidden_move(FENCED, {"node2": {FENCED.service}}) is None
+
+
+def test_a_stable_address_neither_moves_nor_disappears():
+    stable, address = Situation(stable={"mount": "node1"}), set(MOUNT.addresses)
+    assert not stable.lost_addresses(MOUNT, {"node1": address})
+    for parts in ({}, {"node1": {MOUNT.service}}, {"node2": address}):
+        assert stable.lost_addresses(MOUNT, parts) == address
+    assert not stable.lost_addresses(FENCED, {})
+
+
+def test_a_slow_systemd_excuses_no_process_no_address_and_no_fenced_mount():
+    slow = Situation(slow_systemd={"node1"})
+
+    def are_two(shape, part):
+        return slow.are_two_holders(shape, {"node1": {part}, "node2": {shape.service}})
+
+    assert not are_two(MOUNT, MOUNT.mount)
+    assert are_two(MOUNT, MOUNT.service)
+    assert are_two(MOUNT, MOUNT.addresses[0])
+    assert are_two(FENCED, FENCED.mount)
+    assert not slow.may_reset("node1", FENCED)

@@ -4,7 +4,22 @@ An action first records in the lab's `Situation` what it breaks, and then does i
 removes the fault, or undoes the action's own command. It never helps raftd to recover.
 """
 
-from tests.hosts.chaos.actions import administration, automation, hardware, processes, standbys
+from tests.hosts.chaos.actions import (
+    administration,
+    automation,
+    hardware,
+    processes,
+    standbys,
+    troubles,
+)
 from tests.hosts.chaos.rounds import ACTIONS
 
-__all__ = ["ACTIONS", "administration", "automation", "hardware", "processes", "standbys"]
+__all__ = [
+    "ACTIONS",
+    "administration",
+    "automation",
+    "hardware",
+    "processes",
+    "standbys",
+    "troubles",
+]

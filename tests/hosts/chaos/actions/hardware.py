@@ -25,7 +25,7 @@ def power_cut_of_all(this: Round) -> None:
         _cut_power(this, node)
 
 
-def _unplug(this: Round, node: str) -> None:
+def unplug_host(this: Round, node: str) -> None:
     this.situation.impaired.add(node)
     this.lab.step(f"{node}: unplugged")
     this.lab.hosts.cut(node)
@@ -35,7 +35,7 @@ def _unplug(this: Round, node: str) -> None:
 
 @action
 def unplug(this: Round) -> None:
-    _unplug(this, this.host())
+    unplug_host(this, this.host())
 
 
 @action
@@ -46,7 +46,7 @@ def unplug_with_frozen_docker(this: Round) -> None:
     this.lab.harmed.add((node, shape.name))
     this.lab.type(node, "systemctl kill --signal=STOP docker containerd")
     this.repair_on(node, "systemctl kill --signal=CONT docker containerd")
-    _unplug(this, node)
+    unplug_host(this, node)
 
 
 @action
@@ -114,7 +114,7 @@ def _use_mount(this: Round, shape: Shape) -> None:
     if is_planned:
         this.lab.type(node, f"raftctl units move {shape.unit} {this.standby(shape)}")
     else:
-        _unplug(this, node)
+        unplug_host(this, node)
 
 
 @action

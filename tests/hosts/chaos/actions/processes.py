@@ -27,7 +27,7 @@ def kill_or_freeze_raftd(this: Round) -> None:
 
 
 def _signal_service(this: Round, signal: str) -> tuple[str, Shape]:
-    shape = this.shape()
+    shape = this.shape(lambda each: not each.is_bare_address)
     node = this.host(shape) if shape.only_addresses_move else this.pick(this.holders(shape))
     this.lab.harmed.add((node, shape.name))
     if signal == "STOP":
