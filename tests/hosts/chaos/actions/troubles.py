@@ -166,5 +166,6 @@ def stalled_journald(this: Round, node: str) -> Iterator[None]:
         host.run(BLOCK, "fill", "/run/systemd/journal/socket", "/run/systemd/journal/dev-log")
         host.run(BLOCK, "fill-streams")
         if this.situation.stable:  # Without a partition, the daemons need a reason to log.
-            this.lab.type(node, f"systemctl reload --no-block raftd@{node} 'raftd-elect@*'")
+            reload = "systemctl reload --no-block --job-mode=ignore-dependencies"
+            this.lab.type(node, f"{reload} raftd@{node} 'raftd-elect@*'")
         yield
