@@ -67,7 +67,7 @@ def _alone(trouble: Trouble, this: Round) -> None:
     lab.wait_for_outcome()
     holders = {each: this.pick(this.holders(each)) for each in lab.shapes if each.addresses}
     bare = [node for shape, node in holders.items() if shape.is_bare_address]
-    node, since = this.pick([*holders.values(), *bare * 10]), f"--since=@{time.time():.0f}"
+    node, since = this.pick(bare or [*holders.values()]), f"--since=@{time.time():.0f}"
     situation.stable = {shape.name: holder for shape, holder in holders.items()}
     lab.unstable.clear()
     _begin(trouble, this, node)
