@@ -29,6 +29,8 @@ _ELIGIBILITY = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
 _TOKEN = "RAFTD_ELECT_TOKEN"  # noqa: S105 - a fencing token is no secret
 """This variable passes `Tenure.token` to the successor in a reload."""
+_WARNED = "RAFTD_ELECT_UNLOCKED"
+"""Set once the journal says that memory cannot be locked, so that a reload does not repeat it."""
 
 
 def main(unit: str) -> int:
@@ -59,7 +61,8 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     agent = Agent(chosen, queue, Host(), Files(name))
     agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
     agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
-    if warning := lock_memory():
+    if (warning := lock_memory()) and _WARNED not in os.environ:
+        os.environ[_WARNED] = "1"
         agent.host.log(f"<5>{warning}")
     if only_stops:
         Election(agent).finish()
