@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 
 from raftd.ha.base.worker import Worker
 
@@ -23,15 +24,11 @@ class Log(Worker):
             line = f"<4>dropped {self._dropped} messages: the log was blocked\n{line}"
         self._dropped += 1
         if self.backlog < _MOST_LINES:
-            try:
+            with suppress(OSError):
                 self.submit(lambda: self._write(f"{line}\n".encode(errors="backslashreplace")))
                 self._dropped = 0
-            except OSError:
-                pass
 
     def _write(self, data: bytes) -> None:
-        try:
+        with suppress(OSError):
             while data:
                 data = data[os.write(self._descriptor, data) :]
-        except OSError:
-            pass

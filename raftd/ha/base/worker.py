@@ -8,10 +8,7 @@ from __future__ import annotations
 
 import _thread
 import errno
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 class Worker:

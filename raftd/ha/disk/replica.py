@@ -41,7 +41,7 @@ CHECK_S = 30.0
 """How often DRBD's options and the user ids are checked."""
 TTL_S = 20.0
 """The TTL of the lease for this host's report."""
-_NEEDED_LATER = ("ctypes", "encodings.unicode_escape", "subprocess", "unicodedata")
+_NEEDED_LATER = ("ctypes", "subprocess", "unicodedata")
 """Shared code imports these modules on demand, but an upgrade of Debian may remove them first."""
 
 
