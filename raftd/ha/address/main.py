@@ -76,7 +76,7 @@ def _keep(name: str, warn: Callable[[str], None]) -> None:
     signal.signal(signal.SIGTERM, _exit_once)
     try:
         try:
-            _run(maintainer, changes, neighbours)
+            _run(name, maintainer, changes, neighbours)
         finally:
             _ignore_sigterm()
     finally:  # no signal can interrupt this block
@@ -84,7 +84,9 @@ def _keep(name: str, warn: Callable[[str], None]) -> None:
         withdraw(name)  # a killed process may have left the address elsewhere
 
 
-def _run(maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours) -> None:
+def _run(
+    name: str, maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours
+) -> None:
     """Take turns forever. Nothing here may wait for a disk, systemd or journald."""
     ip, notifier = str(maintainer.place.ip), Notifier()
     sources = [changes.fileno(), neighbours.fileno()]
@@ -94,6 +96,9 @@ def _run(maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours
         link = maintainer.link if maintainer.is_added else None
         state = (link, maintainer.expires, maintainer.is_added or now // RENEWAL_S)
         if state != notified:
+            if not maintainer.is_added:
+                with suppress(OSError):
+                    withdraw(name)  # also what a killed process has left
             status = f"is on {link.name}\nREADY=1" if link else "is withdrawn"
             timeout_us = int(min(_WATCHDOG_S, maintainer.expires - now - _WATCHDOG_LEAD_S) * 1e6)
             notifier.send(f"STATUS={ip} {status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1")

@@ -129,6 +129,17 @@ print(stop(keep()), has())
     assert printed(program) == ["0", "False"]
 
 
+def test_the_deadline_also_applies_to_what_a_killed_process_has_left():
+    program = """
+host.add(IP, plug("192.0.2.1/24"), 24, 60)
+main.deadline = lambda name, end=main._now() + 1: end
+pid = keep()
+until(lambda: not has())
+print(stop(pid))
+"""
+    assert printed(program) == ["0"]
+
+
 def test_a_link_local_address_is_withdrawn_only_from_its_own_interface():
     program = """
 for index in (plug(), host.index("cable")):
