@@ -18,6 +18,7 @@ from raftd.errors import EXPIRED, CallFailed, LeaseLost
 from raftd.ha.agent.lease_choice import LeaseChoice
 from raftd.ha.agent.queue import TIMEOUT_S, Queue, QueuePlace
 from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
+from raftd.ha.base.background import Task
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.host import WATCHDOG_S, Host
 from raftd.ha.local.settings import Settings
@@ -56,6 +57,9 @@ class Tenure:
         """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
         self.hold = files.hold()
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
+        self._removal: Task[None] | None = None
+        """The last attempt to remove the file of an abandoned hold."""
+        self._removal_error = ""
         self.token = 0
         """The lock's token, which a reloading holder passes to its successor. The node needs a
         write to confirm a resumed lock, and the successor must not depend on that."""
@@ -133,6 +137,7 @@ class Tenure:
 
     def renew(self) -> Loss | None:
         """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
+        self._retry_removal()
         if self.place is None:
             return None
         try:
@@ -266,6 +271,7 @@ class Tenure:
     def save_hold(self, lease: int | None) -> None:
         """Begin a hold with this lease, or end the hold. Raises OSError."""
         if lease:  # the deadline is suspended first, so that the disk may take its time
+            self._removal, self._removal_error = None, ""
             self._set_hold(lease)
         self._host.etc.call(lambda: self._files.save_hold(lease), self.pause)
         self._set_hold(lease)
@@ -274,8 +280,19 @@ class Tenure:
         """End a hold without inheriting its locks. The set's stop does not wait for the disk."""
         self.doubt()
         if self.hold:
-            self._host.etc.start(lambda: self._files.save_hold(None))
+            self._remove_hold_file()
             self._set_hold(None)
+
+    def _remove_hold_file(self) -> None:
+        self._removal = self._host.etc.start(lambda: self._files.save_hold(None))
+
+    def _retry_removal(self) -> None:
+        """A file that stayed behind would suspend the deadline of the next agent."""
+        if self._removal is not None and (error := self._removal.error):
+            if str(error) != self._removal_error:
+                self._removal_error = str(error)
+                self._host.log(f"<4>cannot save the end of maintenance mode, retrying: {error}")
+            self._remove_hold_file()
 
     def _set_hold(self, lease: int | None) -> None:
         if lease != self.hold:

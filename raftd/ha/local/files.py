@@ -82,6 +82,7 @@ class Files(FenceFiles):
         self._permit = f"{self._run}/{name}"
         self._hold = f"{self._saved}/{name}.hold"
         self._is_held = bool(numbers_in(self._hold))
+        self._is_hold_synced = False
         self._addresses = _addresses_in(Files.members(self))
         self._linked: set[str] = set()
         """The addresses that this process has linked to its lease since the set was started."""
@@ -166,14 +167,17 @@ class Files(FenceFiles):
         return next(iter(numbers_in(self._hold)), None)
 
     def save_hold(self, lease: int | None) -> None:
-        if lease == self.hold():
-            return
-        if lease is None:
-            remove(self._hold)
-        else:
-            self._replace(self._hold, f"{lease}\n", sync=True)
-        with self._directory() as directory:
-            os.fsync(directory)
+        """Make the hold, or its end, durable. After a success, a repeated call writes nothing."""
+        if lease != self.hold():
+            self._is_hold_synced = False
+            if lease is None:
+                remove(self._hold)
+            else:
+                self._replace(self._hold, f"{lease}\n", sync=True)
+        if not self._is_hold_synced:
+            with self._directory() as directory:
+                os.fsync(directory)
+            self._is_hold_synced = True
 
     def mark_held(self, *, is_held: bool) -> None:
         """Tell the set's addresses whether their deadline is suspended."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -69,6 +70,16 @@ def test_a_hold_has_no_deadline_even_before_it_is_on_disk(files, tmp_path):
     successor.mark_held(is_held=False)
     assert deadline_in(tmp_path) == pytest.approx(109.92)
     assert successor.permits()
+
+
+def test_the_end_of_a_hold_is_synced_until_that_succeeds_once(files, monkeypatch):
+    files.save_hold(9)
+    monkeypatch.setattr("os.fsync", fsync := Mock(side_effect=[OSError("bad sector"), None]))
+    with pytest.raises(OSError, match="bad sector"):
+        files.save_hold(None)
+    files.save_hold(None)
+    files.save_hold(None)
+    assert fsync.call_count == 2
 
 
 def test_an_agent_of_an_earlier_release_sets_no_deadline_even_after_a_downgrade(files, tmp_path):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from raftd.errors import Invalid, NoQuorum
@@ -104,3 +106,26 @@ def test_the_lock_is_kept_until_the_kernel_confirms_a_planned_stop(three, fault,
     setattr(world["node1"], fault, False)
     world.run(7)
     assert world.running() == ["node2"]
+
+
+@pytest.mark.parametrize("is_held_again", [False, True])
+def test_the_removal_of_an_abandoned_hold_is_retried(three, monkeypatch, is_held_again):
+    world, lines = three(), []
+    holder = world["node1"]
+    hold(world, "node1")
+    world.run(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(holder.files, "save_hold", Mock(side_effect=OSError("read-only")))
+        patch.setattr(holder.host, "log", lines.append)
+        world.lease("revoke", held(world).lease)
+        world.run(5)
+        assert len([each for each in lines if "read-only" in each]) == 1
+        if is_held_again:
+            hold(world, *world.running())
+            world.run(2)
+    saves = Mock(wraps=holder.files.save_hold)
+    monkeypatch.setattr(holder.files, "save_hold", saves)
+    world.run(3)
+    expected = held(world).lease if is_held_again else None
+    assert {each.args for each in saves.call_args_list} == {(expected,)}
+    assert holder.files.hold() == expected
