@@ -42,7 +42,7 @@ class Unit(NamedTuple):
     path: str = ""
     """The unit file."""
     group: str = ""
-    """The control group, without the underscores with which systemd escapes some names."""
+    """The control group. While the unit is stopped, it lacks systemd's escaping underscores."""
     ends_by_itself: bool = False
     """Type=oneshot without RemainAfterExit=."""
     remains: bool = False
@@ -169,7 +169,7 @@ def _unit(block: str) -> Unit:
         load=found["LoadState"],
         is_enabled=found["UnitFileState"] in {"enabled", "enabled-runtime"},
         path=found["FragmentPath"],
-        group=found["ControlGroup"].replace("/_", "/") or _group(found["Slice"], found["Id"]),
+        group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
         ends_by_itself=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
         remains=found["RemainAfterExit"] == "yes",
         forks=found["Type"] == "forking",

@@ -246,7 +246,8 @@ def external_slices(members: Sequence[SetUnit]) -> list[SetUnit]:
 
 def inside(outer: SetUnit, members: Iterable[SetUnit]) -> list[SetUnit]:
     """Return the members that run in the slice `outer`."""
-    return [each for each in members if outer.group and each.group.startswith(f"{outer.group}/")]
+    prefix = f"{outer.group}/".replace("/_", "/")  # see `Unit.group`
+    return [m for m in members if outer.group and m.group.replace("/_", "/").startswith(prefix)]
 
 
 def comparable(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
