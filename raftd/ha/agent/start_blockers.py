@@ -186,7 +186,7 @@ class StartBlockers:
         self.foreign_disks = {n for n in plain if any(e.startswith(_DRBD) for e in graph[n].pulls)}
         self._addresses = _unprepared_addresses(graph, started)
         self._programs, self._generation, self._poll_at = programs, generation, 0.0
-        self._missing.reset(missing)
+        self._missing.reset(missing, self._host.now() + POLL_S)
 
     def _show_commands(self, service: str, wait: Wait) -> str:
         """Return a service's commands as `systemctl show` prints them. Each service needs its own

@@ -104,8 +104,8 @@ class Examination(Generic[T]):
         self._interval_s = interval_s
         self.reset(known)
 
-    def reset(self, known: T) -> None:
-        self.known, self._due = known, 0.0
+    def reset(self, known: T, due: float = 0.0) -> None:
+        self.known, self._due = known, due
         self._task: Task[T] | None = None
 
     def poll(self, now: float, work: Callable[[], T]) -> T:
