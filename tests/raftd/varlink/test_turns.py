@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -194,15 +195,13 @@ async def test_many_new_connections_of_one_process_do_not_keep_another_waiting(
     """Starting a connection takes long."""
     owners = iter([Owner(1, 1)] * MANY + [Owner(2, 2)])
     async with serving(path, node, owner_of=lambda _: next(owners)):
-        hasty = [connect_now(path) for _ in range(MANY)]
-        for sock in hasty:
-            sock.send(put())
-        client = await connect(path)
-        send_now(client, put("b0b0"))
-        assert error_name(await client.receive()) is None
-        assert len(node.proposals) < MANY / 2
-        for sock in hasty:
-            sock.close()
+        with ExitStack() as hasty:
+            for _ in range(MANY):
+                hasty.enter_context(connect_now(path)).send(put())
+            client = await connect(path)
+            send_now(client, put("b0b0"))
+            assert error_name(await client.receive()) is None
+            assert len(node.proposals) < MANY / 2
 
 
 def connect_now(path: Path) -> socket.socket:
