@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from raftd.client.errors import NoDaemon, NotAdmitted
 from raftd.errors import CallFailed
@@ -18,7 +18,6 @@ VARIABLE = "RAFTD_SOCKET"
 SYSTEM_DIRECTORY = "/run/raftd"
 _SOCKET = "raftd.sock"
 _NAME = re.compile(r"(?!\.{1,2}\Z)[A-Za-z0-9._-]{1,63}\Z")
-_only_system = False
 
 
 class SeveralDaemons(CallFailed):
@@ -33,30 +32,22 @@ class SeveralDaemons(CallFailed):
         super().__init__(f"several daemons run on this host; select one with {which}")
 
 
-def find(node: str | None = None, socket: str | None = None) -> str:
+def find(node: str | None = None, socket: str | None = None, roots: Sequence[str] = ()) -> str:
     """Return `socket` if given, or else the socket of `node`, RAFTD_SOCKET, or the only local one.
 
+    `roots` replaces the default directories.
     Raises NoDaemon, SeveralDaemons, NotAdmitted, and ValueError if `node` is not a valid name.
     """
     if socket is not None:
         return socket
     if node is not None:
-        return _of_node(node)
-    return os.environ.get(VARIABLE) or _the_only_one()
+        return _of_node(node, roots)
+    return os.environ.get(VARIABLE) or _the_only_one(roots)
 
 
-def nodes() -> list[str]:
-    """Return the names of the nodes that have a socket in one of the default directories."""
-    return sorted({name for name, _ in _sockets()})
-
-
-def prefer_system_nodes() -> None:
-    """Stop searching the user's directory, unless only that one is in use. The agent must not
-    depend on /tmp, which may hang and to which any user can write."""
-    global _only_system  # noqa: PLW0603
-    _only_system = os.path.lexists(SYSTEM_DIRECTORY) or not _belongs_to(
-        user_directory().removesuffix("/raftd"), os.geteuid()
-    )
+def nodes(roots: Sequence[str] = ()) -> list[str]:
+    """Return the names of the nodes that have a socket in `roots` or the default directories."""
+    return sorted({name for name, _ in _sockets(roots)})
 
 
 def user_directory() -> str:
@@ -79,36 +70,36 @@ def _belongs_to(directory: str, user: int) -> bool:
     return stat.S_ISDIR(found.st_mode) and found.st_uid == user and not found.st_mode & 0o077
 
 
-def _of_node(node: str) -> str:
+def _of_node(node: str, roots: Sequence[str]) -> str:
     if not _NAME.match(node):
         raise ValueError(f"{node!r}: a node name must be 1 to 63 letters, digits, '.', '_' or '-'")
-    found = [path for name, path in _sockets() if name == node]
+    found = [path for name, path in _sockets(roots) if name == node]
     if len(found) > 1:
         raise SeveralDaemons(found)
     if not found:
-        _demand_permission()
-        here = ", ".join(nodes()) or "no node"
+        _demand_permission(roots)
+        here = ", ".join(nodes(roots)) or "no node"
         raise NoDaemon(f"{SYSTEM_DIRECTORY}/{node}", f"this host runs {here}")
     return found[0]
 
 
-def _the_only_one() -> str:
-    found = [path for _, path in _sockets()]
+def _the_only_one(roots: Sequence[str]) -> str:
+    found = [path for _, path in _sockets(roots)]
     # A user without access to the system's nodes can only mean one of their own.
     usable = [path for path in found if os.access(path, os.W_OK, effective_ids=True)] or found
     if len(usable) > 1:
         raise SeveralDaemons(usable)
     if not usable:
-        _demand_permission()
+        _demand_permission(roots)
         raise NoDaemon(
             SYSTEM_DIRECTORY, f"this host runs no node; if its socket is elsewhere, set {VARIABLE}"
         )
     return usable[0]
 
 
-def _demand_permission() -> None:
+def _demand_permission(roots: Sequence[str]) -> None:
     """Raise NotAdmitted if this user cannot read a directory that may contain sockets."""
-    for directory in _directories():
+    for directory in roots or _directories():
         try:
             os.listdir(directory)  # noqa: PTH208
         except PermissionError:
@@ -117,12 +108,12 @@ def _demand_permission() -> None:
             continue
 
 
-def _sockets() -> Iterator[tuple[str, str]]:
+def _sockets(roots: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield (node, socket) pairs, system nodes first.
 
     A socket in a directory that this user cannot read is included, so that the call fails with the
     real cause, NotAdmitted."""
-    for directory in _directories():
+    for directory in roots or _directories():
         try:
             names = sorted(os.listdir(directory))  # noqa: PTH208 - names are all we want
         except OSError:
@@ -140,4 +131,4 @@ def _sockets() -> Iterator[tuple[str, str]]:
 
 
 def _directories() -> tuple[str, ...]:
-    return (SYSTEM_DIRECTORY,) if _only_system else (SYSTEM_DIRECTORY, user_directory())
+    return SYSTEM_DIRECTORY, user_directory()

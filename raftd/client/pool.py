@@ -7,6 +7,7 @@ threads or tasks can share a pool.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Protocol, TypeVar
 
@@ -50,7 +51,8 @@ class Pool:
         self.shield = network.shield
         self._network = network
         self._path = None if socket is None else os.fspath(socket)
-        self._node = node
+        self.locate: Callable[[], str] = lambda: discovery.find(node)
+        """Returns the socket if none was given. It is called until it succeeds once."""
         self.timeout = timeout
         self._has_connected = False
         self._idle: list[Connection] = []
@@ -116,7 +118,7 @@ class Pool:
             if connection.is_idle():
                 return connection
             await connection.aclose()
-        self._path = self._path or discovery.find(self._node)
+        self._path = self._path or self.locate()
         connection = await self._network.connect(self._path, deadline)
         self._has_connected = True
         return connection

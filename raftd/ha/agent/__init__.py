@@ -19,7 +19,7 @@ The other modules fall into these groups:
   failures, and `standby_recovery` makes a failed host eligible again.
 * **The cluster.** `queue` makes all calls to the node, and `lock` adapts the client library for it.
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
-  host share the results of their polling through `shared_queries`.
+  host share the results of their polling through `shared_queries`. `node_search` finds the node.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
 
 raftd.ha.local starts and stops the units. raftd.workloads defines the records in the store, and

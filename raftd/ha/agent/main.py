@@ -7,9 +7,7 @@ import os
 import sys
 from contextlib import suppress
 
-from raftd.client.discovery import prefer_system_nodes
-from raftd.client.errors import NoDaemon, NotAdmitted
-from raftd.ha.agent import eligibility
+from raftd.ha.agent import eligibility, node_search
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
 from raftd.ha.agent.lock import SignallingNetwork
@@ -18,7 +16,6 @@ from raftd.ha.agent.states import State
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import discovery
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
@@ -46,7 +43,6 @@ def main(unit: str) -> int:
 
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
     """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
-    prefer_system_nodes()
     # If the file is invalid, a holder continues with the times and the fence of its lease.
     saved_lease, problem = Files(name).load_lease(), None
     chosen = settings.Settings()
@@ -54,16 +50,18 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
         chosen = settings.Settings(saved_lease.margins, pins_ttl=True)
     try:
         chosen = settings.load(name)
-        _check_nodes(node, socket)
+        node_search.check_choice(node, socket)
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
     queue = Queue(name, node, socket, SignallingNetwork())
-    agent = Agent(chosen, queue, Host(), Files(name))
+    host = Host()
+    queue.locate_with(lambda: node_search.locate(node, host.programs))
+    agent = Agent(chosen, queue, host, Files(name))
     agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
     agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
     if (warning := lock_memory()) and _WARNED not in os.environ:
         os.environ[_WARNED] = "1"
-        agent.host.log(f"<5>{warning}")
+        host.log(f"<5>{warning}")
     if only_stops:
         Election(agent).finish()
     else:
@@ -71,7 +69,7 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     if agent.state is State.REPLACED:
         os.environ[_ELIGIBILITY] = eligibility.encode(agent.eligibility)
         os.environ[_TOKEN] = str(agent.tenure.token)
-        _execute_again(agent.host)
+        _execute_again(host)
     queue.close()
 
 
@@ -83,9 +81,3 @@ def _execute_again(host: Host) -> None:
         os.execvp(words[0], words)  # noqa: S606
     except OSError as error:
         raise Failure(f"cannot execute {words[0]}: {error.strerror}") from None
-
-
-def _check_nodes(node: str | None, socket: str | None) -> None:
-    """Raise Failure if several nodes run here and none was chosen. Having no node yet is valid."""
-    with suppress(NoDaemon, NotAdmitted):
-        discovery.choose(node, socket)

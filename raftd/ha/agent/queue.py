@@ -117,6 +117,9 @@ class Queue:
         self.meanwhile: Meanwhile | None = None
         """Runs during a slow call. `Tenure` uses it to publish renewals and feed the watchdog."""
 
+    def locate_with(self, locate: Callable[[], str]) -> None:
+        self._pool.locate = locate
+
     def close(self) -> None:
         run(self._pool.aclose())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 
 from raftd.client import discovery
 from raftd.client.discovery import SeveralDaemons
@@ -30,12 +31,12 @@ def find(node: str | None, socket: str | None) -> str:
         raise _nothing_runs(node) from None
 
 
-def choose(node: str | None, socket: str | None) -> str:
+def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> str:
     """Like `find`, but raise NoDaemon or NotAdmitted instead of asking systemd for the cause."""
     if socket == "":
         raise Failure("--socket '': specify a socket path, or omit the option", ExitCode.USAGE)
     try:
-        return discovery.find(node, socket)
+        return discovery.find(node, socket, roots)
     except ValueError as error:
         raise Failure(f"--node {error}", ExitCode.USAGE) from None
     except SeveralDaemons as error:

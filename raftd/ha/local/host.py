@@ -50,7 +50,7 @@ class Host:
         self.etc = Background(self.now)
         """Reads and writes unit files and /etc/raftd."""
         self.programs = Background(self.now)
-        """Examines the set's programs, which may be on any file system."""
+        """Examines the set's programs and other files that may be on any file system."""
         self.proc = Background(self.now)
         """Reads the files in /proc that wait for a lock of another process."""
         self._log = Log(1)
