@@ -252,6 +252,8 @@ class HolderStates:
     def _tick(self) -> None:
         self._check_lease()
         self._agent.tenure.pause()
+        if self._agent.state is State.RUNNING and self._agent.service_check is not None:
+            self._agent.service_check.poll()  # systemd may keep `_serves` waiting
         self._poll()
 
     def _check_lease(self) -> None:
@@ -280,7 +282,7 @@ class HolderStates:
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
             self._follow_watchdog_daemon()
-            agent.report(self._failure)
+            agent.report(self._failure or self._pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
         if not is_healthy or self._failure or agent.queries.has_requests(place):
@@ -304,6 +306,12 @@ class HolderStates:
         agent = self._agent
         is_running = agent.state is State.RUNNING
         return self._crashes.failure or (agent.blockers.failure if is_running else "")
+
+    @property
+    def _pending_failure(self) -> str:
+        """A failed check, while systemd has not told `_serves` whether the set is restarting."""
+        failure = check.failure if (check := self._agent.service_check) else ""
+        return failure and f"has failed (check: {failure}), and its failover waits for systemd"
 
     def _leave_if_failing(self) -> None:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from unittest.mock import Mock
 
 import pytest
@@ -15,7 +16,8 @@ from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FILE_SYSTEMS, UNIT
 from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import held, hold, resume, three
+from tests.raftd.ha.agent.test_election_care import CHECK, held, hold, resume, three
+from tests.raftd.ha.agent.test_election_faults import seeds
 from tests.raftd.ha.agent.test_election_reports import report
 
 __all__ = ["make_world", "three"]
@@ -129,3 +131,22 @@ def test_the_removal_of_an_abandoned_hold_is_retried(three, monkeypatch, is_held
     expected = held(world).lease if is_held_again else None
     assert {each.args for each in saves.call_args_list} == {(expected,)}
     assert holder.files.hold() == expected
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("recovers", [False, True])
+def test_a_check_keeps_running_and_is_reported_while_systemd_stalls(three, recovers, seed):
+    world, chance = three(check=CHECK), random.Random(seed)
+    (holder := world["node1"]).hang(hangs=True)
+    holder.files.reloads += chance.randrange(2)
+    world.run(chance.uniform(0, 8))
+    holder.check_status = chance.choice((1, None))
+    world.run(12)
+    assert "(check: " in report(world, "node1").failure
+    if recovers:
+        holder.check_status = 0
+        world.run(6)
+        assert report(world, "node1").failure == ""
+    holder.hang(hangs=False)
+    world.run(3)
+    assert (holder.starts, world.running()) == (1, ["node1" if recovers else "node2"])
