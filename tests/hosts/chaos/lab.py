@@ -179,12 +179,18 @@ class Lab:
         self.pause(max(0, max(self._reset_allowed.values()) + 2 * TIMEOUT_S - time.monotonic()))
         self.bring_up()
         self.acted = time.monotonic()
-        while any(len(parts) > 1 for parts in self.observer.parts.values()):
+        while any(map(self._has_leftovers, self.shapes)):
             if time.monotonic() > self.acted + RECOVERY_S:
-                raise Violation(f"two holders after the repair: {self.observer.parts}")
+                raise Violation(f"leftovers after the repair: {self.observer.parts}")
             self.pause(ASK_S)
         self.situation = Situation()
         self.wait_for_outcome()
+
+    def _has_leftovers(self, shape: Shape) -> bool:
+        """A mount that was in use counts even before the next holder has started."""
+        parts = self.observer.parts[shape.name]
+        users = [node for node, name in self.situation.mount_in_use if name == shape.name]
+        return len(parts) > 1 or any(parts.get(node) == {shape.mount} for node in users)
 
     def units(self) -> dict[str, dict[str, Any]]:
         """Return what `raftctl units` reports, by unit. It is empty without a quorum."""
