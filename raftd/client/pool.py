@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import partial
 from typing import Protocol, TypeVar
 
 from raftd.client import discovery
@@ -51,7 +52,7 @@ class Pool:
         self.shield = network.shield
         self._network = network
         self._path = None if socket is None else os.fspath(socket)
-        self.locate: Callable[[], str] = lambda: discovery.find(node)
+        self.locate: Callable[[], str] = partial(discovery.find, node)
         """Returns the socket if none was given. It is called until it succeeds once."""
         self.timeout = timeout
         self._has_connected = False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from pathlib import Path
 
 import pytest
@@ -43,3 +44,9 @@ def test_a_program_learns_what_to_write(tmp_path: Path, monkeypatch: pytest.Monk
         Client(node="node3").get("k")
     with pytest.raises(ValueError, match="a node name must be"):
         Client(node="../node1").get("k")
+
+
+def test_an_unconnected_client_can_be_passed_to_another_process() -> None:
+    client = pickle.loads(pickle.dumps(Client(node="no-such-node")))
+    with pytest.raises(NoDaemon, match="no-such-node"):
+        client.get("k")
