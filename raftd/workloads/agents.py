@@ -32,6 +32,12 @@ FENCE_MISSING = "missing"
 UNFENCED = "unfenced"
 """The set was started before it could be fenced, and keeps running."""
 
+# The states of the health check, if it runs on the host.
+CHECK_PENDING = "pending"
+"""The check has no result yet. A standby nevertheless publishes `Status.UNFIT` in the queue."""
+CHECK_PASSES = "passes"
+CHECK_FAILS = "fails"
+
 _HANDOVER_MS = 5_000
 """A start that follows a stop within this time belongs to the same move."""
 
@@ -66,6 +72,12 @@ class Report(NamedTuple):
     """False for an agent of raftd 0.3, which stops the slices of its set but does not kill them."""
     foreign_disks: tuple[str, ...] = ()
     """The units through which the set uses DRBD resources that raftd does not manage."""
+    check: str = ""
+    """One of the states of the health check above. Empty if it is unknown, or no check runs."""
+    check_failure: str = ""
+    """The exit status, HTTP status, connection error or timeout with which the check fails."""
+    last_pass_ms: int = 0
+    """How long before the first report with this failure the last passing probe began, or 0."""
 
     @property
     def is_busy(self) -> bool:

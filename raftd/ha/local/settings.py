@@ -21,17 +21,25 @@ from raftd.ha.systemd.unit import ip_of
 
 DIRECTORY = "/etc/raftd/units"
 _KINDS = ("command", "tcp", "http")
-NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window")
+NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window", "notify", "notify_timeout")
 CHECK_NAMES = (
     *_KINDS,
     "interval",
     "timeout",
     "failures",
+    "successes",
     "grace",
     "standby",
     "verify",
     "exclusive",
+    "required",
 )
+_EXAMPLES = {
+    "command": "pg_isready -q",
+    "tcp": "localhost:80",
+    "http": "http://localhost/",
+    "notify": "/usr/local/bin/on-failover",
+}
 _FENCED_TTL_S, _LEAST_FENCED_TTL_S = 30.0, 25.0
 _DAY_S = 86_400
 _MOST_CRASHES = 100
@@ -50,6 +58,9 @@ class CheckSettings(NamedTuple):
     verify: bool = True
     exclusive: bool = False
     """The check passes on only one host, so its failure on a standby is not a fault."""
+    successes: int = 1
+    required: bool = True
+    """If false, a host on which the check fails runs the set when no other host can."""
 
     def runs_on_standbys(self, units: Collection[str]) -> bool:
         """Return whether the check of the set with these `units` also runs on standbys.
@@ -78,6 +89,9 @@ class Settings(NamedTuple):
     crashes: CrashLimit = CrashLimit()
     pins_ttl: bool = False
     """The file explicitly sets the default TTL of services, so it also applies to addresses."""
+    notify: str = ""
+    """The shell command to run after this host has started or stopped the set."""
+    notify_timeout_s: float = 30.0
 
     def margins_for(self, units: Collection[str]) -> Margins:
         """Return the times for the set of these units, provided that its lease can be direct."""
@@ -109,7 +123,7 @@ def load(name: str) -> Settings:
         if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
             message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
             raise Failure(message, ExitCode.USAGE)
-        return _settings(toml_file.decode(toml_file.read(path), quotes=False))
+        return from_table(toml_file.decode(toml_file.read(path), quotes=False))
     except FileNotFoundError:
         return Settings()
     except OSError as error:
@@ -118,7 +132,8 @@ def load(name: str) -> Settings:
         raise Failure(f"{path}: {error}", ExitCode.USAGE) from None
 
 
-def _settings(table: Mapping[str, Any]) -> Settings:
+def from_table(table: Mapping[str, Any]) -> Settings:
+    """Validate the decoded contents of a settings file. Raises ValueError."""
     _check_names(table, (*NAMES, "check"), "")
     fences = _flag(table, "fence", usual=False)
     ttl_s = _seconds(table, "ttl", _FENCED_TTL_S if fences else SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S)
@@ -134,7 +149,14 @@ def _settings(table: Mapping[str, Any]) -> Settings:
         _seconds(table, "crash_window", CrashLimit().window_s, 5, _DAY_S),
     )
     check = _check(table["check"]) if "check" in table else None
-    return Settings(margins, check, crashes, pins_ttl="ttl" in table and margins == Margins())
+    return Settings(
+        margins,
+        check,
+        crashes,
+        pins_ttl="ttl" in table and margins == Margins(),
+        notify=_target("notify", table["notify"]) if "notify" in table else "",
+        notify_timeout_s=_seconds(table, "notify_timeout", Settings().notify_timeout_s, 0.1, 300),
+    )
 
 
 def _check(table: object) -> CheckSettings:
@@ -147,7 +169,7 @@ def _check(table: object) -> CheckSettings:
     if len(kinds) != 1:
         raise ValueError("[check] needs exactly one of command, tcp and http")
     usual = CheckSettings(kinds[0], _target(kinds[0], table[kinds[0]]))
-    return usual._replace(
+    check = usual._replace(
         interval_s=_seconds(table, "interval", usual.interval_s, 0.1, _DAY_S),
         timeout_s=_seconds(table, "timeout", usual.timeout_s, 0.1, _DAY_S),
         failures=_count(table, "failures", usual.failures, 1),
@@ -155,7 +177,15 @@ def _check(table: object) -> CheckSettings:
         standby=_flag(table, "standby", usual=False) if "standby" in table else None,
         verify=_flag(table, "verify", usual=usual.verify),
         exclusive=_flag(table, "exclusive", usual=usual.exclusive),
+        successes=_count(table, "successes", usual.successes, 1),
+        required=_flag(table, "required", usual=usual.required),
     )
+    if check.exclusive and not check.required:
+        raise ValueError(
+            "required = false would run the set on a host that exclusive = true rules out:"
+            " remove one of them"
+        )
+    return check
 
 
 def _count(table: Mapping[str, Any], key: str, usual: int, low: int, high: int = 0) -> int:
@@ -176,11 +206,10 @@ def _target(kind: str, value: object) -> str:
     if kind == "tcp" and str(value).isdecimal():
         value = f"localhost:{value}"
     text = value.strip() if isinstance(value, str) and "\0" not in value else ""
-    if text and (kind == "command" or _is_address(kind, text)):
+    if text and (kind in {"command", "notify"} or _is_address(kind, text)):
         return text
-    example = {"command": "pg_isready -q", "tcp": "localhost:80", "http": "http://localhost/"}[kind]
     advice = ", without credentials: use a command to send them" if "@" in text else ""
-    raise ValueError(f'{kind} must look like "{example}"{advice}')
+    raise ValueError(f'{kind} must look like "{_EXAMPLES[kind]}"{advice}')
 
 
 def _is_address(kind: str, text: str) -> bool:
