@@ -78,6 +78,20 @@ class Report(NamedTuple):
     """The exit status, HTTP status, connection error or timeout with which the check fails."""
     last_pass_ms: int = 0
     """How long before the first report with this failure the last passing probe began, or 0."""
+    in_effect: tuple[str, ...] = ()
+    """The settings that should be equal on all hosts, each as "name = value"."""
+    warnings: tuple[str, ...] = ()
+    """The ways in which valid settings weaken the health check."""
+    unused_files: tuple[str, ...] = ()
+    """The host's settings files for which no agent is running there."""
+    failed_jobs: tuple[str, ...] = ()
+    """The one-shot side jobs whose last run has failed."""
+    notify_failure: str = ""
+
+    @property
+    def values(self) -> dict[str, str]:
+        """The value of each setting in `in_effect`."""
+        return dict(each.partition(" = ")[::2] for each in self.in_effect)
 
     @property
     def is_busy(self) -> bool:
@@ -99,16 +113,12 @@ def encode(report: Report) -> str:
 
 def decode(value: str | bytes) -> Report:
     """Parse a report. Missing and invalid fields get their defaults, which mean unknown."""
-    found = Report(**fields(Report()._asdict(), value))
-    listed: Iterable[object] = found.conflicts
-    pairs = [each for each in listed if isinstance(each, list) and len(each) == 2]
-    return found._replace(
-        units=tuple(map(str, found.units)),
-        obstacles=tuple(map(str, found.obstacles)),
-        unprotected=tuple(map(str, found.unprotected)),
-        foreign_disks=tuple(map(str, found.foreign_disks)),
-        conflicts=tuple((str(address), str(mac)) for address, mac in pairs),
-    )
+    found = fields(Report()._asdict(), value)
+    pairs = [
+        each for each in found.pop("conflicts", ()) if isinstance(each, list) and len(each) == 2
+    ]
+    found |= {name: tuple(map(str, each)) for name, each in found.items() if type(each) is tuple}
+    return Report(**found, conflicts=tuple((str(address), str(mac)) for address, mac in pairs))
 
 
 def busy_since(changes: Iterable[Change]) -> int | None:
@@ -141,7 +151,7 @@ def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
 
 
 def differences(holder: Report, standby: Report) -> list[str]:
-    """Describe how the standby's set and fencing differ from the holder's."""
+    """Describe how the standby's set and settings differ from the holder's."""
     found = []
     if holder.units and standby.units:
         if missing := sorted(set(holder.units) - set(standby.units)):
@@ -150,4 +160,11 @@ def differences(holder: Report, standby: Report) -> list[str]:
             found.append(f"also has {', '.join(extra)}")
     if holder.phase and standby.phase and bool(holder.fence) != bool(standby.fence):
         found.append("lacks fence = true" if holder.fence else "also has fence = true")
+    usual = holder.values
+    if others := [
+        f"{name} = {value} instead of {usual[name]}"
+        for name, value in standby.values.items()
+        if usual.get(name, value) != value
+    ]:
+        found.append(f"has {', '.join(others)}")
     return found

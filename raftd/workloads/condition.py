@@ -55,6 +55,8 @@ class Service(NamedTuple):
     """The boot id of the holder's host, if its node has written one after the holder's report."""
     former: Sequence[str] = ()
     """The nodes whose agents have reported, the latest first. Read only if there is no standby."""
+    flaps: Sequence[str] = ()
+    """The nodes on which the health check has recently stopped the set, oldest first."""
 
     def report(self, candidate: Candidate) -> Report:
         return self.reports.get(candidate.lease, Report())

@@ -12,6 +12,8 @@ AGENTS = "raftd/agents/"
 SERVICES = "raftd/services/"
 HOLDERS = "raftd/holders/"
 """The value is the node that most recently began to start the set."""
+FLAPS = "raftd/flaps/"
+"""See `flaps_of`."""
 HOLDS = "raftd/holds/"
 MOVES = "raftd/moves/"
 """The value is the node that should run the unit next. An administrator's request has no lease. A
@@ -44,3 +46,9 @@ def report_of(unit: str, lease: int) -> str:
     """Return the key of the report of the agent with this lease. Without the suffix, the key would
     be a claim for a lock, and a standby would count as a holder."""
     return f"{AGENTS}{unit}/{lease:x}.json"
+
+
+def flaps_of(unit: str) -> str:
+    """Return the prefix of the keys for the recent moves that a unit's health check has caused.
+    Each value is the node that the unit has left."""
+    return f"{FLAPS}{unit}/"

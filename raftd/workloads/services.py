@@ -28,6 +28,9 @@ RETURNED = "it has returned to a preferred host"
 UNRECORDED = "it lost the lock without recording why"
 _PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, RETURNED}
 
+FLAP_COUNT, FLAP_WINDOW_S = 3, 300
+"""A set is flapping if its health check has stopped it this often within this time."""
+
 
 class Candidate(NamedTuple):
     """A place in the queue for a unit's lock. `state` is the stored sentence, for display only:

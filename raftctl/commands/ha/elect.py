@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 
 import click
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
+from raftd.ha.agent import valid_settings
 from raftd.ha.agent.main import run_agent
+from raftd.ha.agent.queue import Queue
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local import settings
@@ -16,6 +19,8 @@ from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
 from raftd.ha.systemd.unit import elected_name, query, service_for
 from raftd.ha.systemd.unit_set import Graph, mount_users
+
+_NODE_S = 1.0
 
 
 @click.command(cls=Command, examples="systemctl enable --now raftd-elect@nginx")
@@ -26,14 +31,15 @@ from raftd.ha.systemd.unit_set import Graph, mount_users
 @click.option(
     "--prepare", is_flag=True, help="Only validate the set and save it for the next boot."
 )
+@click.option("--validate", is_flag=True, help="Only validate the settings file, before a reload.")
 @pass_session
-def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> None:
+def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, validate: bool) -> None:
     """Run the failover agent for a service (used by systemd).
 
     The agent runs the service or target UNIT on one host at a time, and starts it on a standby if
     that host fails. Do not run this command directly; only raftd-elect@UNIT and the package do.
-    Instead, disable UNIT, and enable raftd-elect@UNIT on each host that may run it. `raftctl units`
-    shows where UNIT runs.
+    Instead, run `raftctl units add UNIT` on each host that may run it. `raftctl units` shows where
+    UNIT runs.
 
     Configure timeouts and a health check in /etc/raftd/units/UNIT.toml. To apply a changed file or
     a new version of raftd without stopping UNIT, run `systemctl reload raftd-elect@UNIT`.
@@ -41,6 +47,10 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool) -> Non
     name = elected_name(unit)
     if os.geteuid() != 0:
         raise Failure("only root can start and stop units", ExitCode.NOT_PERMITTED)
+    if validate:
+        with closing(Queue(name, session.node, session.socket)) as queue:
+            valid_settings.validate(queue, Files(name), _NODE_S)
+        return
     if prepare or "RUNTIME_DIRECTORY" not in os.environ:
         _check_set(name, saves=prepare)
         if prepare:

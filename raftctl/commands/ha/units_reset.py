@@ -8,12 +8,13 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Compare, Put, Txn
+from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
-from raftd.workloads.keys import place_of
+from raftd.ha.cluster.keys import below
+from raftd.workloads.keys import flaps_of, place_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -33,6 +34,9 @@ def reset_failed(session: CommandSession, unit: str, member: str | None) -> None
     Run this after you have repaired a broken standby. The command itself neither starts nor stops
     UNIT. It does not affect a standby that reports "cannot start" or a failing check, because
     such a standby recovers automatically. It is not an error if no standby has failed.
+
+    The command also forgets the recent moves that UNIT's health check has caused. That ends the
+    back-off and the finding of a service that was flapping.
     """
     name = survey.unit_named(session, unit)
     queue = survey.queue_of(name, survey.units(session))
@@ -42,11 +46,21 @@ def reset_failed(session: CommandSession, unit: str, member: str | None) -> None
         raise Failure(message, ExitCode.NOT_FOUND)
     failed = [each for each in chosen if each.status in {Status.BROKEN, Status.FAILED}]
     nodes = [each.node for each in failed if _reset(session, name, each)]
+    nodes += sorted(_forget_flaps(session, name, member).difference(nodes))
     if session.json:
         session.printer.json({"unit": name, "reset": nodes})
     else:
         lines = [f"{node} is eligible for {name} again" for node in nodes]
         session.printer.lines(map(text.clean, lines or [f"no failure of {name} was reset"]))
+
+
+def _forget_flaps(session: CommandSession, unit: str, member: str | None) -> set[str]:
+    """Delete the records of moves away from `member` or from all nodes, and return the nodes."""
+    prefix = flaps_of(unit)
+    found = {key: node for key, node in below(session, prefix).items() if member in {None, node}}
+    for key in found:
+        survey.do(session, calls.txn(Txn([], [Delete(prefix + key)])))
+    return set(found.values())
 
 
 def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:

@@ -98,6 +98,8 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "max_crashes": crashes.most,
         "crash_window_ms": round(crashes.window_s * 1000),
         "check": None if check is None else _check(check, names),
+        "notify": chosen.notify or None,
+        "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
     }
     return found, refusal
 
@@ -122,7 +124,10 @@ def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str,
         yield "Crashes", f"fails over after {count} in {words.duration(found['crash_window_ms'])}"
     if check := found["check"]:
         where = ", also on standbys" if check["standby"] else ""
+        where += "" if check["required"] else ", not required"
         yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
+    if found["notify"]:
+        yield "Notify", found["notify"]
     if (hosts := found["hosts"]) is not None:
         yield "Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in hosts) or "none"
     if preference.nodes:

@@ -53,6 +53,7 @@ class WorkloadReader:
         self._timeout = timeout
         self._damaged: list[str] = []
         self._boots: dict[str, Item] = {}
+        self._flaps: dict[str, list[str]] = {}
         self._reports: tuple[Event, ...] | None = None
 
     async def workloads(self, *, failovers: bool) -> Workloads:
@@ -72,7 +73,11 @@ class WorkloadReader:
         moves = await self._below(keys.SERVICES)
         queues = await self._queues()
         queues |= {name: [] for name in moves if name and name not in queues}
-        reports = await self._below(keys.AGENTS) if queues else {}
+        if not queues:
+            return {}
+        reports, flaps = await self._below_each(keys.AGENTS, keys.FLAPS)
+        for key, item in sorted(flaps.items(), key=lambda each: each[1].modified):
+            self._flaps.setdefault(key.partition("/")[0], []).append(_text(item.value))
         return {
             name: await self._service(name, queue, reports, moves.get(name) if failovers else None)
             for name, queue in sorted(queues.items())
@@ -101,7 +106,7 @@ class WorkloadReader:
                 boot = self._boots.get(each.node)
                 if each is queue[0] and boot and boot.modified > item.modified:
                     later_boot = _text(boot.value)
-        service = Service(queue, own, boot=later_boot)
+        service = Service(queue, own, boot=later_boot, flaps=self._flaps.get(unit, ()))
         if own and not service.says_it_runs:
             changes = [
                 agents.Change(_text(each.key), each.time_ms, agents.decode(each.value or b""))

@@ -24,6 +24,7 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
         yield from disks.findings(name, disk, workloads.units, status)
     for unit, service in workloads.units.items():
         yield from services.findings(unit, service, status, own_ms)
+    yield from services.unused_files(workloads.units)
     now_ms = services.agreed_ms(status, own_ms)
     for job, run in workloads.jobs.items():
         lost = jobs.why_lost(run, _sighting(run, workloads, status))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from shlex import quote
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from raftd.workloads import agents, clocks
 from raftd.workloads.agents import CLAIMING, FENCE_MISSING, UNFENCED
 from raftd.workloads.condition import Condition, Service, evaluate
 from raftd.workloads.jobs import SILENCE_MS
-from raftd.workloads.services import Candidate, agent_of
+from raftd.workloads.services import FLAP_COUNT, FLAP_WINDOW_S, Candidate, agent_of
 from raftd.workloads.status import Status
 
 _DOWN = {
@@ -44,6 +44,8 @@ def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) ->
     if service.is_held:
         yield words.held()
     yield from words.foreign_disks()
+    yield from words.flapping()
+    yield from words.failed_commands()
     if condition in _DOWN or condition is Condition.PART:
         return
     if condition is Condition.SLOW:
@@ -55,6 +57,22 @@ def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) ->
     yield from words.of_the_holder()
     yield from words.unprotected()
     yield from words.of_the_files()
+
+
+def unused_files(units: Mapping[str, Service]) -> Iterator[Finding]:
+    """Report the settings files that belong to no elected unit on any host."""
+    hosts: dict[str, set[str]] = {}
+    for service in units.values():
+        for each in service.candidates:
+            for file in service.report(each).unused_files:
+                hosts.setdefault(file, set()).add(each.node)
+    for file, nodes in hosts.items():
+        if (name := file.removesuffix(".toml")) not in units and f"{name}.service" not in units:
+            cause = (
+                f"this file in /etc/raftd/units on {', '.join(sorted(nodes))} has no effect: no"
+                " elected unit has its name. Rename the file and reload the agent, or remove it"
+            )
+            yield finding("settings-unused", file, cause, "raftctl units", min(nodes))
 
 
 def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
@@ -71,7 +89,7 @@ class _ServiceFindings:
         self._now_ms = now_ms
         self._name = quote(unit)
         self._agent = quote(agent_of(unit))
-        self._journal = f"journalctl -e -u {self._name}"
+        self._agent_journal = f"journalctl -e -u {self._agent}"
         self._answering = status.responding
         self._standbys = [each for each in service.standbys if each.node in self._answering]
 
@@ -106,7 +124,7 @@ class _ServiceFindings:
         culprit = min(failed, key=lambda each: each.cannot_start, default=holder)
         if culprit.cannot_start and condition is Condition.OVERDUE:
             culprit = holder
-        cause = f"the service is down; {_states([holder, *others])}"
+        cause = f"the service is down; {self._detailed([holder, *others])}"
         return finding("service-down", self._unit, cause, self._look_at(culprit), culprit.node)
 
     def held(self) -> Finding:
@@ -126,16 +144,39 @@ class _ServiceFindings:
         is_failing_check = holder.status is Status.AILING
         if not is_failing_check:
             holder = holder._replace(state=self._service.report(holder).failure)
-        cause = f"the service is unhealthy; {_states([holder])}"
+        cause = f"the service is unhealthy; {self._detailed([holder])}"
         cause += ", and no standby can take over" if is_stuck else ""
-        found = finding("service-ailing", self._unit, cause, self._journal, holder.node)
+        found = finding(
+            "service-ailing", self._unit, cause, self._journal(self._holder), holder.node
+        )
         return replace(found, severity=CRITICAL) if is_stuck and is_failing_check else found
+
+    def flapping(self) -> Iterator[Finding]:
+        if len(nodes := self._service.flaps) >= FLAP_COUNT:
+            cause = (
+                f"the service is flapping: its health check has moved or restarted it {len(nodes)}"
+                f" times in {duration(FLAP_WINDOW_S * 1000)}, after failing on"
+                f" {', '.join(sorted(set(nodes)))}. Fix the cause, then run"
+                f" `raftctl units reset-failed {self._name}`"
+            )
+            yield finding("service-flapping", self._unit, cause, self._agent_journal, nodes[-1])
+
+    def failed_commands(self) -> Iterator[Finding]:
+        hosts, report = self._service.candidates, self._service.report
+        states = [each._replace(state=report(each).notify_failure) for each in hosts]
+        if failed := [each for each in states if each.state]:
+            cause = f"{_states(failed)}. Fix the command, then run `systemctl reload {self._agent}`"
+            yield finding("notify-failed", self._unit, cause, self._agent_journal, failed[0].node)
+        if hosts and (jobs := report(self._holder).failed_jobs):
+            node, command = self._holder.node, f"journalctl -e -u {quote(jobs[0])}"
+            cause = f"the service stays on {node}, but a side job has failed: {', '.join(jobs)}"
+            yield finding("side-job-failed", self._unit, cause, command, node)
 
     def standbys(self) -> Iterator[Finding]:
         node, broken = self._holder.node, [*filter(self._service.is_faulty, self._standbys)]
         why, (command, host) = "no other host runs its agent", self._missing_agent({node})
         if broken:
-            why, command, host = _states(broken), self._look_at(broken[0]), broken[0].node
+            why, command, host = self._detailed(broken), self._look_at(broken[0]), broken[0].node
             why += "; fix the problem there"
             if any(each.status is Status.BROKEN for each in broken):
                 why += f", then run `raftctl units reset-failed {self._name}`"
@@ -212,11 +253,17 @@ class _ServiceFindings:
             cause = f"the set differs from the one on {holder.node}; {_states(differing)}"
             yield finding("standby-differs", self._unit, cause, show, differing[0].node)
         faults = [each._replace(state=report(each).settings) for each in (holder, *self._standbys)]
+        warned: dict[str, list[str]] = {}
+        for each in (holder, *self._standbys):
+            for warning in report(each).warnings:
+                warned.setdefault(warning, []).append(each.node)
         if self._service.says_it_runs and report(holder).obstacles:
             state = f"a restart would fail: {', '.join(report(holder).obstacles)}"
             faults.append(holder._replace(state=state))
-        if faults := [each for each in faults if each.state]:
-            yield finding("service-setup", self._unit, _states(faults), show, faults[0].node)
+        listed = [(each.state, [each.node]) for each in faults if each.state] + [*warned.items()]
+        if listed:
+            cause = "; ".join(f"on {', '.join(nodes)}: {why}" for why, nodes in listed)
+            yield finding("service-setup", self._unit, cause, show, listed[0][1][0])
 
     def _missing_agent(self, running: set[str]) -> tuple[str, str | None]:
         """Return the command that shows why an agent is missing, and the host to run it on. Only a
@@ -233,7 +280,29 @@ class _ServiceFindings:
         """Return the command that shows why the set does not run on the candidate's host."""
         if self._service.report(candidate).fence == FENCE_MISSING:
             return _FENCES
-        return f"systemctl status {self._name}" if candidate.cannot_start else self._journal
+        return (
+            f"systemctl status {self._name}" if candidate.cannot_start else self._journal(candidate)
+        )
+
+    def _journal(self, candidate: Candidate) -> str:
+        """Return the command that shows the set's journal. The agent logs a check's output."""
+        has_check = self._service.report(candidate).values.get("check", "none") != "none"
+        if has_check or candidate.status in {Status.UNFIT, Status.AILING}:
+            return f"{self._agent_journal} -u {self._name}"
+        return f"journalctl -e -u {self._name}"
+
+    def _detailed(self, candidates: Iterable[Candidate]) -> str:
+        """List the statuses, with what the reports add about a failing check."""
+
+        def detailed(each: Candidate) -> Candidate:
+            report = self._service.report(each)
+            if each.status is Status.UNFIT and report.check == agents.CHECK_PENDING:
+                return each._replace(state="its check has no result yet")
+            if each.status in {Status.UNFIT, Status.AILING} and report.check_failure:
+                return each._replace(state=f"{each.state} ({report.check_failure})")
+            return each
+
+        return _states(map(detailed, candidates))
 
 
 def _states(candidates: Iterable[Candidate]) -> str:

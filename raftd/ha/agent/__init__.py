@@ -7,7 +7,8 @@ holder of the lock runs the set, and the others are standbys. The process starts
 * `Election` is the main loop. It drives the state machine, and implements the states that do not
   start or run the set: joining the queue, standing by, maintenance mode and stopping.
 * `HolderStates` implements the holder's states, from CLAIMING to RESTARTING, and decides when to
-  give the set up. `Election` creates a new one each time the host queues.
+  give the set up. `Election` creates a new one each time the host queues. `holder_health`
+  applies the health check for it.
 * `Agent` owns the long-lived components and the operations that both of those classes need, such
   as stopping the set. It stores the current state, but never chooses the next one.
 * `Tenure` owns the lease, and the deadline by which the set must have stopped. It opens and closes
@@ -21,6 +22,8 @@ The other modules fall into these groups:
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
   host share the results of their polling through `shared_queries`. `node_search` finds the node.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
+  `flapping` slows down the moves that a health check causes.
+* **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.
 
 raftd.ha.local starts and stops the units. raftd.workloads defines the records in the store, and
 the rule that chooses a host.

@@ -21,6 +21,7 @@ from raftd.ha.local.admission import Verdict
 from raftd.ha.local.check import Check
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
+from raftd.ha.local.notifications import STOP, Notifications
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
 from raftd.ha.local.stopper import Stopper
@@ -55,8 +56,9 @@ class Agent:
         """The current state. Only `Election` changes it."""
         self.fences = settings.margins.fences
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
-        self._reporting = Reporting(settings, self.tenure, queue, host, files)
-        self._check = None if settings.check is None else Check(settings.check, host)
+        self.notifications = Notifications(self.name, settings, host, files)
+        self._reporting = Reporting(settings, self)
+        self._check = None if settings.check is None else Check(settings.check, host, files)
         self.standby_check: Check | None = None
         """The health check, if it runs on every host. A host on which it fails is not eligible."""
         self.service_check = self._check
@@ -72,6 +74,8 @@ class Agent:
         """When the unit files and systemd's list of units are next examined."""
         self._is_reloading = False
         """The reload has been logged, and the files that the successor needs are being read."""
+        self._awaited_notify = False
+        """The notify command has ended after the request to reload, so its failure is news."""
         if self.fences or self.tenure.is_fenced:
             host.raise_priority()
 
@@ -83,15 +87,21 @@ class Agent:
     @property
     def queue_status(self) -> str:
         """The status that this host publishes in the queue, unless `HolderStates` sets it."""
-        if self.tenure.may_be_running and self.runner.root.is_active:
-            return Status.RUNS
         check = self.standby_check
+        if self.tenure.may_be_running and self.runner.root.is_active:
+            return Status.AILING if check is not None and check.failure else Status.RUNS
         if check is not None and (check.failure or not check.has_passed):
             return Status.UNFIT
         is_resting = self.host.now() < self.eligibility.rests_until
         if self.blockers.found and not is_resting:
             return f"{Status.CANNOT_START}{self.blockers.found[0]}"
         return self.eligibility.state(self.host.now())
+
+    @property
+    def is_last_resort(self) -> bool:
+        """Whether this host may start the set although its health check fails."""
+        check = self.standby_check
+        return check is not None and not check.settings.required and bool(check.obstacle)
 
     def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
@@ -100,7 +110,7 @@ class Agent:
                 self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
-        self._reporting.publish(self.state, self.runner, self.blockers, failure, self._about_set)
+        self._reporting.publish(failure, self._about_set)
 
     def update_blockers(self, wait: Wait, *, hurries: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""
@@ -119,9 +129,19 @@ class Agent:
         if set(before) - set(links) and not set(blockers.found) - set(blockers.links):
             self.eligibility = Eligibility()
 
-    def check_standby(self) -> None:
-        if self.standby_check is not None:
-            self.standby_check.poll()
+    def poll_commands(self) -> None:
+        """Advance the notify command, and the health check if it runs on every host."""
+        self.notify()
+        if (check := self.standby_check) is not None:
+            if not check.state.began_at:
+                check.reset(self.runner.active_at)
+            check.poll()
+
+    def notify(self) -> None:
+        if not self.tenure.may_be_running:
+            self.notifications.add(STOP, self.queue.node)
+        if not self.tenure.must_stop:
+            self.notifications.poll()
 
     def follow_hold(self, place: QueuePlace) -> None:
         try:
@@ -154,9 +174,14 @@ class Agent:
 
         Nothing renews the lease until the successor has started. The agents of a host therefore
         take turns, because many that start together on one core would be too slow. For the same
-        reason, the reload is postponed while a file system hangs."""
+        reason, the reload is postponed while a file system hangs. It also waits for the notify
+        command, whose result the successor would not learn."""
         host = self.host
-        if host.must_reload and self.tenure.is_fresh and host.turns.take(RELOAD):
+        if not (host.must_reload and self.tenure.is_fresh):
+            return
+        if self.notifications.is_busy:
+            self._awaited_notify = True
+        elif host.turns.take(RELOAD):
             if not self._is_reloading:
                 self._is_reloading = True
                 host.log("reloading: re-executing the agent without interrupting the service")
@@ -165,7 +190,9 @@ class Agent:
                 host.turns.release(RELOAD)
                 return
             if self._check is not None:
-                self._check.reset()  # this ends its probe
+                self._check.close()
+            if not self._awaited_notify:
+                self.notifications.forget_failure()
             self.runner.external.poll("")  # this ends its inspection
             raise Interrupt(Event.RELOADED)
 
@@ -185,6 +212,8 @@ class Agent:
                 self.standby_check, self.service_check = check, None
             else:
                 self.standby_check, self.service_check = None, check
+                if not self.tenure.may_be_running:
+                    check.reset()
         return verdict
 
     def refresh(self, wait: Wait) -> None:
@@ -219,6 +248,7 @@ class Agent:
             self.tenure.forbid()
         if self.tenure.must_kill or self.host.now() >= kill_at:
             self._kill()
+        self.notify()
         self.tenure.pause()
 
     def _kill(self) -> None:
@@ -232,7 +262,13 @@ class Agent:
             return
         self.tenure.forbid()
         if self.service_check is not None:
-            self.service_check.reset()
+            self.service_check.close()
+        self._stop_units(seconds)
+        self.tenure.stopped()
+        if self.service_check is not None:
+            self.service_check.reset()  # only now, so that the report of the stop has the failure
+
+    def _stop_units(self, seconds: float) -> None:
         kill_at, stuck_at = self.host.now() + seconds, math.inf
         self._stopper.prepare_stop()
         if self.tenure.must_kill:  # starting systemctl may take longer than the lease has left
@@ -254,7 +290,6 @@ class Agent:
                 again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
             while self.host.now() <= again:
                 wait()
-        self.tenure.stopped()
 
     def _with_users(self, unit: str, wait: Wait) -> str:
         host, users = self.host, []

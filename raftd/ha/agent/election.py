@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.errors import CallFailed, Invalid, LeaseLost
+from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.failback import Failback
 from raftd.ha.agent.holder import HolderStates
@@ -231,13 +232,13 @@ class Election:
         is_behind = place.waiting is not None
         if is_behind:
             agent.update_blockers(agent.wait)
-        agent.check_standby()
+        agent.poll_commands()
         agent.publish_status(agent.queue_status)
         if is_behind:
             agent.report()
             failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()
-        is_urgent = agent.standby_check is not None or not is_behind
+        is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_behind
         seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else POLL_S
         with suppress(LeaseLost):  # `renew` reports it
             place.acquire(self._tenure.within(seconds))
@@ -271,13 +272,15 @@ class Election:
         )
         while not self._host.must_exit:
             if not tenure.hold:
+                if agent.service_check is not None:
+                    agent.service_check.reset(self._host.now())
                 return Event.HOLD_ENDED
             if tenure.renew() is not None:
                 tenure.release()
                 return Event.LOST
             agent.refresh(agent.wait)
             agent.watch(agent.wait)
-            agent.check_standby()
+            agent.poll_commands()
             agent.publish_status(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
             agent.report()
             agent.follow_hold(place)
@@ -293,6 +296,9 @@ class Election:
         self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
         self._holder.record(why)
         self._tenure.release()
+        self._agent.notify()
+        if self._holder.is_flap:
+            flapping.record(self._agent.queue)
         return Event.STOPPED
 
     def _end(self) -> Event:
@@ -302,5 +308,9 @@ class Election:
         if not tenure.hold:
             self._agent.stop()
         tenure.release()
+        self._agent.notify()
+        while self._agent.notifications.is_busy:
+            tenure.pause()
+            self._agent.notifications.poll()
         self._is_elected = self._agent.files.retire()
         return Event.STOPPED

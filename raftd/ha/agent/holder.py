@@ -8,11 +8,14 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftd.errors import CallFailed
+from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.eligibility import SHORT_S
+from raftd.ha.agent.holder_health import HolderHealth
 from raftd.ha.agent.queue import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
+from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
 from raftd.ha.systemd.unit_set import is_ip_lock
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, Candidate
@@ -20,6 +23,8 @@ from raftd.workloads.status import Status
 
 RECORD_S = 5.0
 """If the last holder cannot be recorded within this time, the set starts anyway."""
+BLOCKED_S = 3.0
+"""If the check is not required, a host that cannot start passes the lock on after this time."""
 STEADY_S = 5.0
 """A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
 
@@ -53,6 +58,9 @@ class HolderStates:
         the failure does not count against this host."""
         self._awaits_turn = False
         """The set should move, but another agent of this host is moving its set."""
+        self._health = HolderHealth(agent)
+        self.is_flap = False
+        """The health check has ended this period after the set had been available."""
         self._crashes = Crashes(agent.crash_limit, agent.host)
 
     @property
@@ -67,7 +75,10 @@ class HolderStates:
         agent = self._agent
         self._heeds_rank = not agent.tenure.may_be_running
         self._poll()
+        blocked_at = self._host.now() + BLOCKED_S
         while not (self._is_eligible() and self._claim_locks()):
+            if self._host.now() >= blocked_at:
+                self._yield_to_last_resort()
             self._tick()
             agent.report()
             agent.refresh(self._tick)
@@ -88,12 +99,21 @@ class HolderStates:
             agent.stop()  # a hold has left the guard open
         elif agent.fences and not agent.tenure.margins.fences:
             raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
-        elif Status.of(agent.queue_status) is Status.UNFIT:
+        elif Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort:
             self._host.report_status(f"not starting {self._name} until its health check passes")
         elif self._host.now() >= agent.eligibility.rests_until:
             return True
         self._queue_status = ""
         return False
+
+    def _yield_to_last_resort(self) -> None:
+        """The ranking puts hosts with a failing check last, although they could run the set."""
+        agent, check = self._agent, self._agent.standby_check
+        if check is not None and not check.settings.required and not agent.tenure.may_be_running:
+            with suppress(CallFailed):
+                if any(each.status is Status.UNFIT for each in agent.queue.candidates()[1:]):
+                    message = f"releasing the lock: this host cannot start {self._name} now"
+                    raise Interrupt(Event.YIELDED, message)
 
     def _claim_locks(self) -> bool:
         """Return whether this host has the locks of all other units in the set, too.
@@ -149,12 +169,13 @@ class HolderStates:
         agent.eligibility.is_offered = True
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self._queue_status = agent.queue_status
-        if Status.of(self._queue_status) is not Status.RUNS:
+        if not Status.of(self._queue_status).is_running:
             self._host.report_status(f"starting {self._name}")
+            if agent.standby_check is not None and agent.is_last_resort:
+                agent.standby_check.end_grace()
+                self._queue_status = Status.AILING
         self._is_excused = bool(agent.blockers.check_links())
-        agent.runner.start(self._tick)
-        if (check := agent.service_check) is not None:
-            check.reset()
+        self._health.start_set(self._tick)
         while not (self._serves() and self._was_up):
             self._pause()
         self._up_since = self._host.now()
@@ -166,18 +187,15 @@ class HolderStates:
         agent, since = self._agent, self._unsteady_at
         self._poll_at = 0.0
         while self._unsteady_at == since:
-            check = agent.standby_check
-            self._queue_status = (
-                Status.AILING if check is not None and check.failure else Status.RUNS
-            )
             self._host.report_status(f"running here since {agent.runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
                     agent.queue.record_start(self._place)
                     self._is_recorded = True
-            self._poll()
-            self._pause(is_idle=not self._awaits_turn)
-            agent.blockers.check_files(self._tick)
+            if not self._health.pending_failure:
+                self._poll()
+                self._pause(is_idle=not self._awaits_turn)
+                agent.blockers.check_files(self._tick)
             self._serves()
         return Event.DOWN
 
@@ -189,26 +207,29 @@ class HolderStates:
     def _serves(self) -> bool:
         """Return whether the units are steady and the health check has passed. Raises Interrupt if
         the set has failed."""
-        runner, check = self._agent.runner, self._agent.service_check
-        is_new = self._agent.watch(self._tick, asks=bool(check and check.failure))
-        self._crashes.poll([each.name for each in runner.members], runner.invocations)
+        runner = self._agent.runner
+        is_new = self._agent.watch(self._tick, asks=bool(self._health.pending_failure))
+        units = [each.name for each in runner.members if not runner.is_job(each)]
+        self._crashes.poll(units, runner.invocations)
         if (failure := runner.failure(was_up=self._was_up)) is not None:
             self._is_excused |= self._agent.blockers.is_failure_excused()
             if not self._was_up and (cause := runner.failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
-        self._was_up = self._was_up or runner.is_up
-        if check is not None:
-            if check.has_passed and (is_new or runner.is_changing):
-                check.reset()  # a restart also gets the grace period
-            if check.failure:
-                failure = f"has failed (check: {check.failure})"
-                raise Interrupt(Event.HUNG, f"{self._name} {failure}", failure)
-            check.poll()
-        serves = not runner.is_changing and (check is None or check.has_passed)
+        if runner.is_up and not self._was_up:
+            self._was_up = True
+            self._notify_start()
+        serves = self._health.poll(is_new=is_new) and not runner.is_changing
         if is_new or not serves:
             self._unsteady_at = self._host.now()
         return serves
+
+    def _notify_start(self) -> None:
+        queue = self._agent.queue
+        if not queue.node:
+            with suppress(CallFailed):
+                queue.own(self._place)
+        self._agent.notifications.add(START, queue.node)
 
     def _pause(self, *, is_idle: bool = False) -> None:
         if is_idle:
@@ -230,6 +251,7 @@ class HolderStates:
         """Update this host's fitness after the set has stopped, and record why it stopped."""
         eligibility, now = self._agent.eligibility, self._host.now()
         eligibility.is_offered = False
+        self.is_flap |= why.event is Event.HUNG and self._up_since is not None
         if why.event in FAILURES:
             if self._is_excused or self._agent.blockers.is_failure_excused():
                 eligibility.rest(why.reason, now)
@@ -272,7 +294,9 @@ class HolderStates:
         agent, place = self._agent, self._place
         self._check_lease()
         agent.follow_reload()
-        agent.check_standby()
+        agent.poll_commands()
+        if agent.state is State.RUNNING:
+            self._queue_status = Status.AILING if self._health.is_ailing else Status.RUNS
         queue_status = self._queue_status or agent.queue_status
         has_turn = self._awaits_turn and self._host.turns.take(MOVE)
         if queue_status == place.state and self._host.now() < self._poll_at and not has_turn:
@@ -282,7 +306,7 @@ class HolderStates:
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
             self._follow_watchdog_daemon()
-            agent.report(self._failure or self._pending_failure)
+            agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
         if not is_healthy or self._failure or agent.queries.has_requests(place):
@@ -306,12 +330,6 @@ class HolderStates:
         agent = self._agent
         is_running = agent.state is State.RUNNING
         return self._crashes.failure or (agent.blockers.failure if is_running else "")
-
-    @property
-    def _pending_failure(self) -> str:
-        """A failed check, while systemd has not told `_serves` whether the set is restarting."""
-        failure = check.failure if (check := self._agent.service_check) else ""
-        return failure and f"has failed (check: {failure}), and its failover waits for systemd"
 
     def _leave_if_failing(self) -> None:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a
@@ -337,7 +355,14 @@ class HolderStates:
             agent.queue.move_request()
         )  # read first: its node was already queued when it was written
         order = agent.queue.order() if self._heeds_rank else ()
-        if (better := agent.queue.better(place, move_request, order)) is not None:
+        better = agent.queue.better(place, move_request, order, is_last_resort=agent.is_last_resort)
+        if better is not None:
+            is_by_check = move_request is None and better[1] == Status.AILING
+            if is_by_check and agent.queue.node not in agent.queue.drained():
+                self._health.stop_if_hung()
+                if flapping.must_wait(agent, better[0]):
+                    return
+                self.is_flap = agent.is_running
             if is_paced and not self._host.turns.take(MOVE):
                 self._awaits_turn = True
                 return

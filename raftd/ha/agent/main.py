@@ -7,7 +7,7 @@ import os
 import sys
 from contextlib import suppress
 
-from raftd.ha.agent import eligibility, node_search
+from raftd.ha.agent import eligibility, node_search, valid_settings
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
 from raftd.ha.agent.lock import SignallingNetwork
@@ -43,20 +43,19 @@ def main(unit: str) -> int:
 
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
     """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
-    # If the file is invalid, a holder continues with the times and the fence of its lease.
-    saved_lease, problem = Files(name).load_lease(), None
+    queue, host, files = Queue(name, node, socket, SignallingNetwork()), Host(), Files(name)
+    queue.locate_with(lambda: node_search.locate(node, host.programs))
+    # Without any valid settings, a holder continues with the times and the fence of its lease.
+    saved_lease, problem = files.load_lease(), None
     chosen = settings.Settings()
     if saved_lease is not None:
         chosen = settings.Settings(saved_lease.margins, pins_ttl=True)
     try:
-        chosen = settings.load(name)
+        chosen = valid_settings.choose(queue, files, host.log)
         node_search.check_choice(node, socket)
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
-    queue = Queue(name, node, socket, SignallingNetwork())
-    host = Host()
-    queue.locate_with(lambda: node_search.locate(node, host.programs))
-    agent = Agent(chosen, queue, host, Files(name))
+    agent = Agent(chosen, queue, host, files)
     agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
     agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
     if (warning := lock_memory()) and _WARNED not in os.environ:

@@ -23,7 +23,16 @@ from raftd.errors import Invalid, NoQuorum
 from raftd.ha.agent.lock import Lock
 from raftd.ha.base.margins import Margins
 from raftd.workloads import preferences, services
-from raftd.workloads.keys import DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, UNITS, place_of
+from raftd.workloads.keys import (
+    DRAINED,
+    HOLDERS,
+    MOVES,
+    PREFERENCES,
+    SERVICES,
+    UNITS,
+    flaps_of,
+    place_of,
+)
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, Move, by_unit
 from raftd.workloads.status import Status
@@ -112,6 +121,8 @@ class Queue:
         # Each call has its own time limit. With one here, `acquire` would wait for longer.
         self._pool = Pool(network or BlockingNetwork(), socket, node, 0.01)
         self.unit = unit
+        self.node = ""
+        """The name of this host's node, once `own` has found it."""
         self.patience: Callable[[], float] = lambda: TIMEOUT_S
         """Returns the timeout of the next call in seconds. `Tenure` limits it to its deadlines."""
         self.meanwhile: Meanwhile | None = None
@@ -142,10 +153,13 @@ class Queue:
     def has_direct_leases(self) -> bool:
         """Return whether new sessions are direct. If they are not, this call writes nothing."""
         with suppress(Invalid):
-            reserve_s = MIN_TTL_S * _DIRECT_RESERVE
-            run(run(Lock.open(self._pool, reserve_s, self.patience(), ttl=MIN_TTL_S)).aclose())
+            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self.patience())
             return True
         return False
+
+    def try_session(self, ttl_s: float, reserve_s: float, timeout_s: float) -> None:
+        """Open and close a session. Raises Invalid if the node rejects its times."""
+        run(run(Lock.open(self._pool, reserve_s, timeout_s, ttl=ttl_s)).aclose())
 
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
@@ -204,6 +218,7 @@ class Queue:
     def own(self, place: QueuePlace) -> Candidate:
         for each in self.candidates():
             if each.lease == place.lease:
+                self.node = each.node
                 return each
         raise NoQuorum("this host is not in the queue yet")
 
@@ -235,10 +250,18 @@ class Queue:
         return preferences.order(self.preference(), preferences.last_holder(holder, service))
 
     def better(
-        self, place: QueuePlace, move_request: Item | None, order: Sequence[str] = ()
+        self,
+        place: QueuePlace,
+        move_request: Item | None,
+        order: Sequence[str] = (),
+        *,
+        is_last_resort: bool = False,
     ) -> tuple[str, str] | None:
         """Return the node that should take the unit over from this holder, and the reason.
-        Return None if the unit should stay here."""
+        Return None if the unit should stay here.
+
+        A host that `is_last_resort` can start the set although its check fails, so it does not
+        yield to a host that is broken."""
         drained = self.drained()
         if (
             move_request is None
@@ -249,6 +272,8 @@ class Queue:
             return None
         wanted = None if move_request is None else move_request.value.decode(errors="replace")
         found = self.candidates()
+        if is_last_resort:
+            found[1:] = [each for each in found[1:] if each.works or each.status is Status.UNFIT]
         chosen = services.better(found, wanted, drained, order)
         if chosen is None or chosen.lease == place.lease:
             return None
@@ -297,9 +322,13 @@ class Queue:
         self._record(Move("", self.own(place).node, reason))
 
     def drop_record(self) -> None:
-        """Delete the records of the unit's last move and last holder if its queue is empty."""
+        """Delete the records of the unit's last moves and last holder if its queue is empty."""
         if not self.candidates():
-            self.write(Delete(f"{SERVICES}{self.unit}"), Delete(f"{HOLDERS}{self.unit}"))
+            self.write(
+                Delete(f"{SERVICES}{self.unit}"),
+                Delete(f"{HOLDERS}{self.unit}"),
+                Delete(flaps_of(self.unit), prefix=True),
+            )
 
     def _record(self, move: Move) -> None:
         value = services.encode(move._replace(time_ms=int(time.time() * 1000)))

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from shlex import join, quote
+from typing import TYPE_CHECKING, NamedTuple
 
 from raftd.client.values import Put
 from raftd.errors import CallFailed
-from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
-from raftd.ha.agent.tenure import Tenure
 from raftd.ha.base.background import Examination
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.base.plain_files import text_of
-from raftd.ha.local.files import Files
-from raftd.ha.local.host import Host
+from raftd.ha.local import settings_review
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
 from raftd.ha.systemd.unit import ip_of
@@ -23,8 +21,13 @@ from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
 
+if TYPE_CHECKING:
+    from raftd.ha.agent.agent import Agent
+
 POLL_S = 2.0
 """How often the settings file is read, and a failed write is retried."""
+REVIEW_S = 5.0
+"""How often the settings are compared with the host's other files and agents."""
 HUNG_S = 10.0
 """A file system that has not responded for this long is reported."""
 _PHASES = {
@@ -39,28 +42,34 @@ _PHASES = {
 }
 
 
+class _Review(NamedTuple):
+    warnings: tuple[str, ...] = ()
+    unused_files: tuple[str, ...] = ()
+
+
 class Reporting:
     """Builds the agent's `Report`, and writes it when it changes. `settings` are those in use."""
 
-    def __init__(
-        self, settings: Settings, tenure: Tenure, queue: Queue, host: Host, files: Files
-    ) -> None:
+    def __init__(self, settings: Settings, agent: Agent) -> None:
         self._settings = settings
-        self._tenure = tenure
-        self._queue = queue
-        self._host = host
-        self._files = files
-        self._reset_ms = files.reset_ms()
+        self._agent = agent
+        self._tenure = agent.tenure
+        self._queue = agent.queue
+        self._host = host = agent.host
+        self._files = agent.files
+        self._reset_ms = agent.files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
         self._about_file = Examination(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
+        self._review = Examination(host.etc, REVIEW_S, _Review())
+        self._about_units: tuple[list[str], tuple[str, ...], str] | None = None
+        """The names of the set's units, and the settings in effect and the warning for them."""
         self._published: tuple[int, Report] | None = None
         """The lease and the report of the last successful write."""
         self._retry_at = 0.0
 
-    def publish(
-        self, state: State, runner: Runner, blockers: StartBlockers, failure: str, warning: str
-    ) -> None:
+    def publish(self, failure: str, warning: str) -> None:
+        state, runner, blockers = self._agent.state, self._agent.runner, self._agent.blockers
         place, now = self._tenure.place, self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
@@ -82,7 +91,10 @@ class Reporting:
             unprotected=runner.external.problems,
             kills_slices=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
+            failed_jobs=runner.failed_jobs if self._agent.is_running else (),
+            notify_failure=self._agent.notifications.failure,
         )
+        report = self._with_check(self._with_review(report, runner))
         if (place.lease, report) == self._published:
             return
         key = keys.report_of(self._queue.unit, place.lease)
@@ -94,6 +106,47 @@ class Reporting:
             self._published = (place.lease, report)
             if self._reset_ms and not self._host.etc.hangs():
                 self._host.etc.start(self._files.forget_reset)
+
+    def _with_check(self, report: Report) -> Report:
+        agent = self._agent
+        check = agent.standby_check or agent.service_check
+        is_paused = check is agent.service_check and agent.state in {State.HELD, State.WAITING}
+        if check is None or is_paused:
+            return report
+        if not (failure := check.failure if self._tenure.may_be_running else check.obstacle):
+            result = agents.CHECK_PASSES if check.has_passed else agents.CHECK_PENDING
+            return report._replace(check=result)
+        if self._published and self._published[1].check_failure:
+            age_ms = self._published[1].last_pass_ms
+        else:
+            age_ms = round((self._host.now() - check.state.passed_at) * 1000) * check.has_passed
+        return report._replace(check=agents.CHECK_FAILS, check_failure=failure, last_pass_ms=age_ms)
+
+    def _with_review(self, report: Report, runner: Runner) -> Report:
+        names, check = [each.name for each in runner.members], self._settings.check
+        if self._about_units is None or self._about_units[0] != names:
+            skipped = check and settings_review.skipped_standbys(
+                check, self._queue.unit, runner.units
+            )
+            self._about_units = (
+                names,
+                settings_review.in_effect(self._settings, names),
+                skipped or "",
+            )
+        _, in_effect, warning = self._about_units
+        review = self._review.poll(self._host.now(), self._review_files)
+        warnings = tuple(filter(None, (warning, *review.warnings)))
+        return report._replace(
+            in_effect=in_effect, warnings=warnings, unused_files=review.unused_files
+        )
+
+    def _review_files(self) -> _Review:
+        name, check = self._queue.unit, self._settings.check
+        elected = {name, *self._files.registered()}
+        match = settings_review.false_match(check, elected, self._queue.node) if check else ""
+        return _Review(
+            (settings_review.ignored_file(name), match), settings_review.unused_files(elected)
+        )
 
     def _hang(self) -> str:
         for what, each in (("its settings", self._host.etc), ("its programs", self._host.programs)):

@@ -28,7 +28,6 @@ class SharedQueries:
         self._queue = queue
         self._host = host
         self._files = files
-        self._node = ""
         self._moves_and_drains: list[str] = []
         self._revision = -1
         """The store's revision just before `_moves_and_drains` was read."""
@@ -39,11 +38,11 @@ class SharedQueries:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
         queue = self._queue
         try:
-            self._node = self._node or queue.own(place).node
-            keys = self._shared(f"{self._node}.requests", REQUESTS_S, self._requests).splitlines()
+            node = queue.node or queue.own(place).node
+            keys = self._shared(f"{node}.requests", REQUESTS_S, self._requests).splitlines()
         except CallFailed:
             return True
-        mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{self._node}")
+        mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{node}")
         return any(each in keys for each in mine)
 
     def _requests(self) -> str:

@@ -6,7 +6,8 @@
 * **Stopping.** `stopper` stops or kills the set, and `stop_order` resolves deadlocks at shutdown.
 * **Containers.** `clients` finds commands such as `docker run`, and `external_workloads` checks
   that their containers stop with the set.
-* **Health.** `check` runs the health check, and `crashes` detects crash loops.
+* **Health.** `check` runs the health check with `probes`, and `crashes` detects crash loops.
+  `settings_review` finds settings that weaken a check. `notifications` runs the notify command.
 * **The host.** `host` wraps the clock, signals and threads, `command` runs child processes, and
   `systemctl` calls systemd. `files` manages the files in /run and /etc. `turns` serializes the
   agents' expensive work.

@@ -6,6 +6,7 @@ The child is forked, because posix_spawn(3) suspends its caller until the progra
 from __future__ import annotations
 
 import os
+import pwd
 import signal
 import warnings  # noqa: F401 - os.execvp would import it in each child
 from collections.abc import Callable
@@ -69,14 +70,31 @@ class Command:
         """Kill the process and its children, and return its output."""
         if self._pid:
             os.kill(self._pid, signal.SIGKILL)
-            with suppress(ProcessLookupError):
-                os.killpg(self._pid, signal.SIGKILL)
+            self._kill_children()
             _killed[:] = [
                 pid for pid in (*_killed, self._pid) if not os.waitpid(pid, os.WNOHANG)[0]
             ]
         if self.status is None:
             self.status = signal.SIGKILL
         return _read_and_close(self._errors)
+
+    def _kill_children(self) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(self._pid, signal.SIGKILL)
+
+
+class HookCommand(Command):
+    """An administrator's command that writes to the journal. If it exits in time, its background
+    processes continue, because they may be delivering mail."""
+
+    def _prepare_child(self) -> None:
+        os.dup2(1, 2)
+        super()._prepare_child()
+        os.dup2(2, 1)
+
+    def _kill_children(self) -> None:
+        if self.status is None:
+            super()._kill_children()
 
 
 class SystemctlCommand(Command):
@@ -94,6 +112,17 @@ class SystemctlCommand(Command):
         """Return the standard output. systemd still completes any job that has been requested."""
         self._log(super().close().strip() or self.problem)
         return _read_and_close(self._output)
+
+
+def execute_shell(script: str, **variables: str) -> None:
+    """Replace this child process with a shell. The script is not on the shell's command line, where
+    `pgrep -f` would find it and other users could read it."""
+    variables = {**os.environ, **variables, "RAFTD_SCRIPT": script}
+    variables.pop("NOTIFY_SOCKET", None)
+    if "HOME" not in variables:
+        variables["HOME"] = pwd.getpwuid(os.geteuid()).pw_dir
+    words = ["sh", "-c", 'eval "unset RAFTD_SCRIPT; $RAFTD_SCRIPT"']
+    os.execve("/bin/sh", words, variables)  # noqa: S606
 
 
 def _file_in_memory() -> int:

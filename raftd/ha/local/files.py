@@ -10,6 +10,9 @@
 /run/raftd-elect/IP-24.deadline A link to that file for each address: see raftd.ha.address.deadline.
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent manages the set.
+/run/raftd-elect/NAME.settings  The last valid settings, the state of the health check, and that of
+/run/raftd-elect/NAME.check     the notify command: JSON objects for the next process. Only root can
+/run/raftd-elect/NAME.notify    read them.
 /run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
 /run/raftd-elect/sets.lock      Locked while a set is saved. Only root can open it.
 /run/raftd-elect/*.news         Results of queries that all agents share: see `SharedQueries`.
@@ -142,24 +145,39 @@ class Files(FenceFiles):
         if self._is_held:
             return True
         self._unlink(self._addresses)
-        remove(f"{self._permit}.lease")
-        remove(f"{self._permit}.fenced")
+        for suffix in ("lease", "fenced", "settings", "check"):
+            remove(f"{self._permit}.{suffix}")
         if self._name in self.elected():
             return True
+        remove(f"{self._permit}.notify")
         for suffix in ("set", "users"):
             with suppress(OSError):  # the file means nothing without an agent
                 os.unlink(f"{self._saved}/{self._name}.{suffix}")
         overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
         return False
 
+    def state(self, kind: str) -> str:
+        return text_of(f"{self._permit}.{kind}")
+
+    def save_state(self, kind: str, text: str) -> None:
+        """Save a text for the next process. If that fails, no outdated text is left."""
+        if not (text and self._publish(f"{self._name}.{kind}", text)):
+            with suppress(OSError):
+                remove(f"{self._permit}.{kind}")
+
     def shared_result(self, name: str) -> str:
         return text_of(f"{self._run}/{name}.news")
 
     def save_shared_result(self, name: str, text: str) -> None:
         """Share a query result with the other agents. If this fails, each makes its own query."""
+        self._publish(f"{name}.news", text)
+
+    def _publish(self, file: str, text: str) -> bool:
         with suppress(OSError):
             overwrite(new := f"{self._permit}.new", text.encode())
-            os.replace(new, f"{self._run}/{name}.news")
+            os.replace(new, f"{self._run}/{file}")
+            return True
+        return False
 
     # ---- holds
 
@@ -228,10 +246,14 @@ class Files(FenceFiles):
         if text != text_of(path):
             self._replace(path, text, sync=False)
 
+    def registered(self) -> set[str]:
+        """Return the units whose agents are running."""
+        return {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
+
     def elected(self) -> set[str]:
         """Return the units whose agents are enabled, are running or have a hold. The generator
         uses the same rule."""
-        found = {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
+        found = self.registered()
         found |= {each[:-5] for each in names_in(self._saved) if each.endswith(".hold")}
         return found.union(*map(self._enabled_in, _UNIT_FILES[:2]))
 

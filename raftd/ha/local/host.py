@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import os
 import signal
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
@@ -18,7 +19,7 @@ from raftd.ha.base.background import Background
 from raftd.ha.base.log import Log
 from raftd.ha.base.notifier import Notifier
 from raftd.ha.base.plain_files import overwrite, remove, text_of
-from raftd.ha.local.command import Command, SystemctlCommand
+from raftd.ha.local.command import Command, HookCommand, SystemctlCommand
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
 from raftd.ha.systemd.processes import Escaped, Groups, stop_commands, users_of, with_descendants
@@ -68,6 +69,8 @@ class Host:
         self._escaped: dict[str, Escaped] = {}
 
     now = staticmethod(boot_time)
+    monotonic = staticmethod(time.monotonic)
+    """systemd's clock. Unlike `now`, it stands still while the host is suspended."""
     users_of = staticmethod(users_of)
     settings = staticmethod(load)
 
@@ -127,6 +130,9 @@ class Host:
 
     def fork(self, work: Callable[[], object]) -> Command:
         return Command(work)
+
+    def fork_hook(self, work: Callable[[], object]) -> Command:
+        return HookCommand(work)
 
     def processes(self, group: str) -> list[int]:
         """Return the PIDs in a control group and its descendants."""

@@ -73,6 +73,8 @@ class Runner:
         self._daemons: dict[str, str] = {}
         """The invocation IDs of units that have a daemon, but would stay active without it. That is
         how systemd runs init scripts."""
+        self.failed_jobs: tuple[str, ...] = ()
+        """The one-shot side jobs whose last completed run has failed, as of the last `watch`."""
 
     # ---- what belongs to the set
 
@@ -136,15 +138,31 @@ class Runner:
         return self.units.get(self._name, Unit())
 
     @property
+    def needed(self) -> list[Unit]:
+        """The units that must run."""
+        return [self.units[each.name] for each in self.members if self._must_run(each)]
+
+    @property
     def is_up(self) -> bool:
-        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
-        return self.root.is_active and all(unit.is_active for unit in needed)
+        return self.root.is_active and all(unit.is_active for unit in self.needed)
+
+    @property
+    def active_at(self) -> float:
+        """The time by `Host.now` since which the set is up, or the current time if it is not."""
+        if not self.is_up:
+            return self._host.now()
+        since_s = max(unit.since_s for unit in (self.root, *self.needed))
+        return self._host.now() - max(0.0, self._host.monotonic() - since_s)
+
+    def is_job(self, member: SetUnit) -> bool:
+        """Return whether the member is a one-shot side job, whose failure does not fail the set."""
+        is_optional = member.role in {"part", "triggered"} and not member.starts
+        return is_optional and self.units[member.name].is_oneshot
 
     @property
     def is_changing(self) -> bool:
         """Whether a unit that must run is starting, stopping or waiting for its restart."""
-        needed = [self.units[each.name] for each in self.members if self._must_run(each)]
-        return any(not unit.is_active and not unit.has_ended for unit in needed)
+        return any(not unit.is_active and not unit.has_ended for unit in self.needed)
 
     @property
     def unstarted(self) -> list[str]:
@@ -206,12 +224,21 @@ class Runner:
             parts = [each.name for each in self.members if each.role == "part"]
             self._helpers.update(name for name in parts if self.units[name].state == "inactive")
         self.invocations = invocations
+        self.failed_jobs = tuple(each.name for each in self.members if self._is_failed_job(each))
         self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
         self._was_sound.update(name for name, unit in self.units.items() if unit.state != "failed")
         self._ask_at = self._host.now() + (CHANGING_S if self.is_changing else UNSEEN_S)
         needed = [each.name for each in self.members if self._must_run(each)]
         seen, self._since = self._since, {name: self.units[name].since for name in needed}
         return any(seen.get(name, before[name].since) != self._since[name] for name in needed)
+
+    def _is_failed_job(self, member: SetUnit) -> bool:
+        unit = self.units[member.name]
+        has_failed = member.name in self.failed_jobs or unit.result not in {"", "success"}
+        is_retried = has_failed and not (unit.has_ended or unit.is_active)
+        return (
+            self.is_job(member) and not unit.was_skipped and (unit.state == "failed" or is_retried)
+        )
 
     def _watch_daemons(self, gone: Collection[str]) -> None:
         """Mark a unit as failed if it is still active although its daemon has exited.
@@ -246,6 +273,8 @@ class Runner:
         return failed_dependency(self.known_graph(wait), [m.name for m in self.members if m.starts])
 
     def _has_failed(self, member: SetUnit, *, was_up: bool) -> bool:
+        if self.is_job(member):
+            return False
         unit = self.units[member.name]
         # A unit that has joined a running set starts with it only the next time.
         was_started = member.starts and not was_up

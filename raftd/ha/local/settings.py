@@ -117,19 +117,25 @@ def path_of(name: str) -> str:
 
 def load(name: str) -> Settings:
     """Read a unit's settings, or return the defaults if it has no file. Raises Failure."""
+    return from_table(read(name))
+
+
+def read(name: str) -> dict[str, Any]:
+    """Return the validated contents of a unit's settings file, if it has one. Raises Failure."""
     path = path_of(name)
     try:
         status = os.stat(path)  # noqa: PTH116
         if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
             message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
             raise Failure(message, ExitCode.USAGE)
-        return from_table(toml_file.decode(toml_file.read(path), quotes=False))
+        from_table(table := toml_file.decode(toml_file.read(path), quotes=False))
     except FileNotFoundError:
-        return Settings()
+        return {}
     except OSError as error:
         raise Failure(f"cannot read {path}: {error.strerror}", ExitCode.NOT_PERMITTED) from None
     except (ValueError, RecursionError) as error:
         raise Failure(f"{path}: {error}", ExitCode.USAGE) from None
+    return table
 
 
 def from_table(table: Mapping[str, Any]) -> Settings:

@@ -23,7 +23,7 @@ _NAMES = (
     *("ActiveState", "Job", "Result", "ActiveEnterTimestamp", "Id", "LoadState", "UnitFileState"),
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
-    *(*_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
+    *("ActiveEnterTimestampMonotonic", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
 )
 
 
@@ -67,6 +67,9 @@ class Unit(NamedTuple):
     """The main process and the control process, if they exist."""
     state_with_job: str = ""
     """The real ActiveState while the unit has a job, and otherwise empty."""
+    since_s: float = 0.0
+    """`since` on the monotonic clock."""
+    is_oneshot: bool = False
 
     @property
     def is_active(self) -> bool:
@@ -185,6 +188,8 @@ def _unit(block: str) -> Unit:
         before=names("Before"),
         pids=tuple(int(each) for each in names("MainPID", "ControlPID") if each != "0"),
         state_with_job=found["ActiveState"] if found["Job"] else "",
+        since_s=int(found["ActiveEnterTimestampMonotonic"] or 0) / 1e6,
+        is_oneshot=found["Type"] == "oneshot",
     )
 
 

@@ -267,6 +267,10 @@ class Machine:
         self.file_state = "disabled"
         self.check_status: int | None = 0
         """None: the check hangs."""
+        self.notified: list[dict[str, str]] = []
+        """The variables of each run of the notify command."""
+        self.notify_status, self.notify_s = 0, 0.1
+        self.active_at = 0.0
         self.has_leftovers = self.disk_hangs = False
         self.said: list[str] = []
         self.host: FakeHost | None = None
@@ -398,7 +402,7 @@ class Machine:
 
             def started() -> None:
                 if self.state == "activating" and self.starts == run:
-                    self.state = "active"
+                    self.state, self.active_at = "active", self.world.now
                     if not self.has_link:
                         self._lose_address()
 

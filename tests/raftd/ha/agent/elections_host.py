@@ -59,6 +59,8 @@ class FakeCommand(Command):
             "ExecStart={ path=/usr/bin/app ; argv[]=app ; ignore_errors=no ; pid=0 }\n"
             f"{common}LoadState={machine.load}\nActiveState={machine.state}\nResult={machine.result}\n"
             f"ActiveEnterTimestamp={machine.starts}\nUnitFileState={machine.file_state}\n"
+            f"ActiveEnterTimestampMonotonic={int(machine.active_at * 1e6)}\n"
+            f"Job={'1' if machine.state == 'activating' else ''}\n"
             f"Wants={' '.join(wanted)}\nPartOf={'' if name == machine.elected else TARGET}"
         )
 
@@ -129,6 +131,8 @@ class FakeHost(Host):
     def now(self):
         return self._machine.world.now
 
+    monotonic = now
+
     def pause(self, seconds):
         for each in (self.etc, self.programs, self.proc):
             each.worker.join(0)
@@ -190,6 +194,13 @@ class FakeHost(Host):
             )
         return FakeProbe(self._machine.check_status)
 
+    def fork_hook(self, work):
+        machine, hook = self._machine, FakeProbe(None)
+        machine.notified.append(work.keywords)
+        status = machine.notify_status
+        machine.world.at(self.now() + machine.notify_s, lambda: setattr(hook, "status", status))
+        return hook
+
     def processes(self, group):
         return [4711] if group not in {ADDRESS, TARGET} and self._machine.has_processes else []
 
@@ -221,6 +232,13 @@ class FakeFiles(Files):
         self._memory, self._permits, self.fence = None, False, None
         self.spared = {}
         self._news = {}
+        self.states = {}
+
+    def state(self, kind):
+        return self.states.get(kind, "")
+
+    def save_state(self, kind, text):
+        self.states[kind] = text
 
     def shared_result(self, name):
         return self._news.get(name, "")
@@ -272,6 +290,7 @@ class FakeFiles(Files):
     def retire(self):
         if self._held is None:
             self._memory = None
+            self.states.pop("check", None)
         return True
 
     def mark_held(self, *, is_held):

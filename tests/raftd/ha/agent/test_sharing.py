@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftd.ha.agent.shared_queries import REQUESTS_S, SharedQueries
-from raftd.ha.local import check
+from raftd.ha.local import probes
 from raftd.ha.local.files import Files
 from raftd.ha.local.turns import MOVE, MOVE_S, RELOAD, Turns
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
@@ -52,7 +52,7 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
 
     def agent(unit):
         own = SimpleNamespace(node="node1")
-        queue = SimpleNamespace(unit=unit, keys=keys, page=page, own=lambda _: own)
+        queue = SimpleNamespace(unit=unit, node="", keys=keys, page=page, own=lambda _: own)
         return SharedQueries(queue, host, Files(unit, str(tmp_path)))
 
     agents = [agent(f"app{number}.service") for number in range(50)]
@@ -90,7 +90,7 @@ def test_only_agents_from_before_the_installation_can_be_of_the_first_release(tm
 )
 def test_the_status_of_an_http_response(response, expected):
     if isinstance(expected, int):
-        assert check._status(io.BytesIO(response)) == expected
+        assert probes._status(io.BytesIO(response)) == expected
     else:
         with pytest.raises(OSError, match=expected):
-            check._status(io.BytesIO(response))
+            probes._status(io.BytesIO(response))

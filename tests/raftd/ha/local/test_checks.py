@@ -17,6 +17,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import Margins
 from raftd.ha.local import settings
 from raftd.ha.local.check import Check
+from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.settings import CheckSettings, Settings
 
@@ -138,10 +139,11 @@ def test_root_runs_no_command_that_others_could_have_written(load):
 @pytest.fixture
 def probe():
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
-    host = Host()
+    host, files = Host(), Files("app.service", "/nowhere")
 
     def probe(kind, target, timeout_s=60, **more):
-        check = Check(CheckSettings(kind, target, 1, timeout_s, 1, 0, **more), host)
+        check = Check(CheckSettings(kind, target, 1, timeout_s, 1, 0, **more), host, files)
+        check.reset(host.now())
         while not (check.has_passed or check.failure):
             check.poll()
             host.pause(0.01)

@@ -1,0 +1,58 @@
+"""Keeps an invalid settings file from changing the behavior of an agent that is already running.
+
+`validate` makes a reload fail. `choose` gives a new agent process the last valid settings.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from raftd.errors import CallFailed, Invalid
+from raftd.ha.agent.queue import Queue
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import Margins
+from raftd.ha.local import settings
+from raftd.ha.local.files import Files
+from raftd.ha.local.settings import Settings
+
+_NODE_S = 0.2
+"""How long a new process waits for the node's verdict. Nothing renews its lease meanwhile."""
+
+
+def validate(queue: Queue, files: Files, timeout_s: float) -> dict[str, Any]:
+    """Return the decoded settings file. Raises Failure if it is invalid, or if it changes the times
+    of a running agent to values that the node rejects."""
+    table, lease = settings.read(queue.unit), files.load_lease()
+    chosen, last = settings.from_table(table), _last_valid(files)
+    if lease is not None and chosen.margins not in {Margins(), (last or lease).margins}:
+        margins = chosen.margins_for([each.name for each in files.members()])
+        try:
+            queue.try_session(margins.ttl_s, margins.term_s, timeout_s)
+        except Invalid as error:
+            raise Failure(f"{settings.path_of(queue.unit)}: {error}", ExitCode.USAGE) from None
+        except CallFailed:
+            pass  # a reload must also work while the node is down
+    return table
+
+
+def choose(queue: Queue, files: Files, log: Callable[[str], None]) -> Settings:
+    """Return the settings for this process. Raises Failure if no valid ones are known."""
+    try:
+        table = validate(queue, files, _NODE_S)
+    except Failure as failure:
+        if (last := _last_valid(files)) is None:
+            raise
+        log(f"<4>using the last valid settings: {failure}")
+        return last
+    files.save_state("settings", json.dumps(table))
+    return settings.from_table(table)
+
+
+def _last_valid(files: Files) -> Settings | None:
+    with suppress(ValueError):
+        return settings.from_table(json.loads(files.state("settings")))
+    return None
