@@ -90,6 +90,13 @@ def complete_services(
     return [CompletionItem(unit) for unit in services.names(start)]
 
 
+def complete_interfaces(_ctx: click.Context, _option: click.Parameter, start: str) -> list[str]:
+    """Complete the names of this host's network interfaces."""
+    from socket import if_nameindex  # noqa: PLC0415 - only when a shell asks
+
+    return [name for _, name in if_nameindex() if _can_offer(name, start)]
+
+
 def complete_units(
     ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:

@@ -35,12 +35,17 @@ _PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays the table this long."""
 _EXAMPLES = """
 raftctl units
+raftctl units add nginx --address 192.0.2.10/24
 raftctl units show nginx
 raftctl units move nginx node2
 """
+_LAZY = {
+    "add": "raftctl.commands.ha.units_add:add",
+    "remove": "raftctl.commands.ha.units_remove:remove",
+}
 
 
-@click.group(cls=Group, invoke_without_command=True, examples=_EXAMPLES)
+@click.group(cls=Group, lazy=_LAZY, invoke_without_command=True, examples=_EXAMPLES)
 @click.pass_context
 def units(ctx: click.Context) -> None:
     """Show and manage highly available services.
@@ -49,8 +54,8 @@ def units(ctx: click.Context) -> None:
     automatically. Without a subcommand, this command shows where each service runs. NEXT is the
     standby that takes over in a failover.
 
-    To add a service, disable UNIT on all hosts, and enable raftd-elect@UNIT on each host that may
-    run it. In all subcommands, UNIT can also be a floating IP address (virtual IP).
+    To add a service, run `raftctl units add` on each host that may run it. In all subcommands, UNIT
+    can also be a floating IP address (virtual IP).
     """
     if ctx.invoked_subcommand is not None:
         return

@@ -7,14 +7,10 @@ import click
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_recorded_units
 from raftctl.parsing.options import Command, pass_session
-from raftd.client import calls
-from raftd.client.values import Delete, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
-from raftd.ha.cluster.keys import below
-from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES
 from raftd.workloads.services import agent_of
 
 
@@ -26,7 +22,7 @@ def forget(session: CommandSession, unit: str) -> None:
 
     Use this command so that a retired UNIT is no longer reported as down. First disable and stop
     raftd-elect@UNIT on all hosts. The command deletes the records of the service's last move, last
-    holder and preferred hosts.
+    holder and preferred hosts. On the last host, `raftctl units remove` does this automatically.
     """
     name = survey.unit_named(session, unit)
     if candidates := survey.units(session).get(name):
@@ -35,13 +31,9 @@ def forget(session: CommandSession, unit: str) -> None:
         if candidates[0].status.is_held:
             remedy = f"`raftctl units resume {name}`"
         raise Failure(f"{name} is still elected: first run {remedy}", ExitCode.REFUSED)
-    known = [
-        each for each in (SERVICES, HOLDERS, PREFERENCES, MOVES) if name in below(session, each)
-    ]
-    if not known:
+    if not survey.forget(session, name):
         message = f"there are no records of {name}: `raftctl doctor` lists services that are down"
         raise Failure(message, ExitCode.NOT_FOUND)
-    survey.do(session, calls.txn(Txn([], [Delete(f"{each}{name}") for each in known])))
     if session.json:
         session.printer.json({"unit": name, "forgotten": True})
     else:

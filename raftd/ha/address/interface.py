@@ -18,8 +18,10 @@ class Place(NamedTuple):
     own address as their source."""
 
 
-def choose(wanted: Wanted, kernel: Kernel) -> Place:
-    """Return where to add the address on this host. Raises AddressError."""
+def choose(wanted: Wanted, kernel: Kernel, option: str = "") -> Place:
+    """Return where to add the address on this host. Raises AddressError.
+
+    Errors advise naming an interface with the command-line `option`, or else in the unit name."""
     ip = wanted.ip
     own = [each for each in kernel.addresses(ip.version) if not each.is_floating]
     for each in own:
@@ -33,7 +35,7 @@ def choose(wanted: Wanted, kernel: Kernel) -> Place:
     if wanted.interface and index is None:
         raise AddressError(f"this host has no interface {wanted.interface}")
     if index is None:
-        index = _only(matching, wanted, kernel)
+        index = _only(matching, wanted, kernel, option)
     return Place(ip, index, ip.max_prefixlen if index in matching else wanted.network.prefixlen)
 
 
@@ -74,20 +76,21 @@ def _may_use(wanted: Wanted, index: int, kernel: Kernel) -> bool:
     return True
 
 
-def _only(matching: list[int], wanted: Wanted, kernel: Kernel) -> int:
+def _only(matching: list[int], wanted: Wanted, kernel: Kernel, option: str) -> int:
     unit = f"raftd-address@{wanted.ip}-{wanted.network.prefixlen}"
+    where = f"the command, as in {option} " if option else f"the service name, as in {unit}-"
     match matching:
         case [index]:
             return index
         case []:
             raise AddressError(
                 f"no interface of this host has an address in the network of {wanted.ip}. If that"
-                f" is intended, append an interface to the service name, as in {unit}-eth1"
+                f" is intended, append an interface to {where}eth1"
             )
     names = sorted(_name(kernel, index) for index in matching)
     raise AddressError(
         f"{' and '.join(names)} have addresses in the network of {wanted.ip}: append one of these"
-        f" interfaces to the service name, as in {unit}-{names[0]}"
+        f" interfaces to {where}{names[0]}"
     )
 
 

@@ -57,6 +57,15 @@ class Neighbours:
             for packet, receiver in self._packets(self._ip, link):
                 self._socket.sendmsg([packet], [], 0, receiver)
 
+    def probe(self, link: Link) -> None:
+        """Send only the probe, which diverts no traffic from the owner. Raises OSError."""
+        if len(link.mac) == 6:
+            packet, receiver = self._packets(self._ip, link)[-1]
+            self._socket.sendmsg([packet], [], 0, receiver)
+
+    def close(self) -> None:
+        self._socket.close()
+
     def owners(self) -> set[bytes]:
         """Return the MAC addresses that have claimed the address since the last call."""
         found = set[bytes]()

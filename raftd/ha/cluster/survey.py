@@ -6,14 +6,16 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from raftd.client import calls
 from raftd.client.protocol import LEASES, NODE
+from raftd.client.values import Delete, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
 from raftd.workloads import agents, preferences, services
-from raftd.workloads.keys import AGENTS, DRAINED, MOVES, PREFERENCES, SERVICES
+from raftd.workloads.keys import AGENTS, DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -146,6 +148,14 @@ def do(session: Session, call: Call[T]) -> T:
     """Make a call of the client library. Raises Failure."""
     reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
     return call.answer(reply)
+
+
+def forget(session: Session, name: str) -> bool:
+    """Delete the records of a unit, and return whether it had any. Raises Failure."""
+    prefixes = (SERVICES, HOLDERS, PREFERENCES, MOVES)
+    if known := [Delete(f"{each}{name}") for each in prefixes if name in below(session, each)]:
+        do(session, calls.txn(Txn([], known)))
+    return bool(known)
 
 
 def until(

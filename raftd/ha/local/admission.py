@@ -16,6 +16,7 @@ from raftd.ha.systemd.unit import (
     AGENT,
     DISK,
     TRIGGERS,
+    Unit,
     check_loaded,
     elected_by,
     ip_of,
@@ -184,14 +185,11 @@ def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
 def _enabled(graph: Graph, members: Sequence[SetUnit]) -> tuple[str, str] | None:
     """Return a warning and a refusal if a unit would start on a host that boots without the
     agent."""
-    root, names = members[0].name, [each.name for each in members]
+    root = members[0].name
     unit = graph[root]
-    if unit.is_enabled and (wrappers := set(unit.part_of) & set(unit.pulled_by)):
-        return _wrapped(root, min(wrappers))
-    enabled = [root] if unit.is_enabled else []
-    enabled += [each.name for each in members[1:] if _starts_alone(graph, each, names)]
-    harmless = side_triggers(graph, names)
-    if not (enabled := [each for each in enabled if each not in harmless]):
+    if wrapper := wrapper_of(unit):
+        return _wrapped(root, wrapper)
+    if not (enabled := enabled_units(graph, members)):
         return None
     steps = f"`systemctl disable {' '.join(enabled)}`"
     # A service may rely on its socket, so that must start with it from now on.
@@ -202,6 +200,20 @@ def _enabled(graph: Graph, members: Sequence[SetUnit]) -> tuple[str, str] | None
         f"{listed} {'are' if enabled[1:] else 'is'} enabled, {_UNGUARDED}: {steps}",
         f"each host would start {listed} at boot: run {steps}, {_then(root)}",
     )
+
+
+def wrapper_of(unit: Unit) -> str:
+    """Return the service that starts this instance on each host, or an empty string."""
+    return min(set(unit.part_of) & set(unit.pulled_by), default="") if unit.is_enabled else ""
+
+
+def enabled_units(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
+    """Return the members that must be disabled, because they would start the set at boot."""
+    names = [each.name for each in members]
+    enabled = names[:1] if graph[names[0]].is_enabled else []
+    enabled += [each.name for each in members[1:] if _starts_alone(graph, each, names)]
+    harmless = side_triggers(graph, names)
+    return [each for each in enabled if each not in harmless]
 
 
 def _starts_alone(graph: Graph, member: SetUnit, members: Collection[str]) -> bool:

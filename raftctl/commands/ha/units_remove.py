@@ -1,0 +1,84 @@
+"""`raftctl units remove`: undoes `raftctl units add` on this host."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any
+
+import click
+
+from raftctl.commands.ha.units_add import report
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import fetch_status
+from raftd.ha.provision import adding, own_files
+from raftd.ha.provision.plan import agent_unit
+from raftd.ha.provision.removing import Removal, local_unit
+
+_EXAMPLES = """
+raftctl units remove 192.0.2.10
+raftctl units remove nginx
+"""
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("unit", shell_complete=complete_units)
+@click.option("--dry-run", is_flag=True, help="Validate and show the changes, but make none.")
+@pass_session
+def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
+    """Remove a service or a floating address from this host.
+
+    Run this command as root. It stops UNIT on this host, disables its agent, and deletes the files
+    of `raftctl units add` unless you have edited them. It never starts or enables the service. It
+    is not an error if UNIT is not set up on this host.
+
+    A floating address first moves to a standby. Remove a service from its standbys first, or move
+    it away with `raftctl units move`. The last host also deletes the cluster's records of UNIT.
+
+    The exit status is 6 in maintenance mode, on a service's holder that still has standbys, and if
+    this host could afterwards start the service or its address beside another holder.
+    """
+    found: dict[str, Any] = {"unit": unit, "changed": False, "dry_run": dry_run}
+    found |= {"deleted": [], "kept": [], "disabled": [], "remaining": [], "warnings": []}
+    survey.units(session)  # this fails without a quorum
+    with own_files.locked():
+        if (name := local_unit(unit)) is None:
+            report(session, found, [("Unchanged", f"{unit} is not set up on this host")], "")
+            return
+        status = fetch_status(session)
+        removal = Removal(session, status, name, adding.current_graph(name, may_reload=not dry_run))
+        removal.check()
+        warnings = [f"before another host runs {name}: {each}" for each in removal.risks()]
+        if not dry_run:
+            removal.apply()
+    queue = [each for each in survey.units(session).get(name, []) if each.node != status["node"]]
+    warnings += [
+        f"{each} was written or edited by hand: delete it if you no longer need it"
+        for each in removal.kept
+    ]
+    warnings += [f"{each} is unreachable, and may still run {name}" for each in removal.unreachable]
+    found |= {
+        "unit": name,
+        "changed": True,
+        "deleted": sorted(map(str, removal.deletes)),
+        "kept": sorted(map(str, removal.kept)),
+        "disabled": [agent_unit(name)],
+        "remaining": [each.node for each in queue],
+        "warnings": warnings,
+    }
+    step = ""
+    if dry_run:
+        step = "run the command without --dry-run"
+    elif others := [*found["remaining"][1:], *removal.unreachable, *found["remaining"][:1]]:
+        step = (
+            f"to end the failover, run the same command on {', then '.join(dict.fromkeys(others))}"
+        )
+        if removal.is_service:
+            warnings.append(f"do not start {name} on this host: raftd no longer prevents that")
+    elif removal.is_service:
+        units = shlex.join([name, *removal.triggers])
+        step = f"{name} is stopped. To run it without raftd: `systemctl enable --now {units}`"
+    hosts = "; ".join(f"{each.node}: {each.state}" for each in queue)
+    report(session, found, [("Remaining", hosts or "no hosts")], step)

@@ -1,0 +1,153 @@
+"""`Request`: the arguments of `raftctl units add`. All functions raise Failure for invalid ones."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, NoReturn
+
+from raftd.ha.address.errors import AddressError
+from raftd.ha.address.name import Wanted, parse
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.local import settings
+from raftd.ha.systemd.unit import ADDRESS, elected_name, ip_of, unescaped
+
+_LONGEST_NAME = 200
+"""The names of the agent and its files are longer, and must not exceed 255 bytes."""
+_LONGEST_CHECK = 8000
+_CHECK_OPTIONS = {"http": "--check", "tcp": "--check-tcp", "command": "--check-command"}
+
+
+class Request(NamedTuple):
+    unit: str
+    """The full name of the elected unit."""
+    addresses: tuple[str, ...] = ()
+    """The raftd-address@ services that the elected unit should start."""
+    is_group: bool = False
+    """The elected unit is a target that the command creates."""
+    table: Mapping[str, Any] = {}
+    """The contents of the settings file."""
+
+
+def for_units(
+    words: Sequence[str], addresses: Sequence[str], interface: str | None, name: str | None
+) -> Request:
+    """Return the request for at most one service and any number of addresses."""
+    services = [each for each in words if not is_address(each)]
+    texts = [*filter(is_address, words), *addresses]
+    units = tuple(sorted({_address_unit(each, interface) for each in texts}))
+    if len(set(map(ip_of, units))) < len(units):
+        _invalid("an address is given twice, with different prefix lengths or interfaces: keep one")
+    if interface is not None and not units:
+        _invalid("--interface applies to floating addresses: also specify --address")
+    if len(services) > 1:
+        _invalid("specify one service, or a target that groups several. Quote a check's command")
+    if services:
+        if name is not None:
+            _invalid("--name is for addresses without a service: omit it")
+        return Request(unit_name(services[0]), units)
+    if not units:
+        _invalid("specify a service such as nginx, or an address such as 192.0.2.10/24")
+    if name is not None:
+        bare = name.removesuffix(".target")
+        if not re.fullmatch(r"[A-Za-z][\w-]*", bare, re.ASCII):
+            _invalid("--name must begin with a letter, followed by letters, digits, - and _")
+        return Request(unit_name(f"{bare}.target"), units, is_group=True)
+    if len(units) > 1:
+        _invalid("several addresses without a service need a name: add --name NAME")
+    return Request(units[0])
+
+
+def with_settings(
+    request: Request, ttl: str | None, checks: Mapping[str, str | None], *, exclusive: bool
+) -> Request:
+    """Add the settings to a request. `checks` has the value of the option for each kind."""
+    table: dict[str, Any] = {}
+    if ttl is not None:
+        table["ttl"] = f"{_parsed('--ttl', {'ttl': ttl}).margins.ttl_s:g}s"
+    given = {kind: target for kind, target in checks.items() if target is not None}
+    if len(given) > 1 or (exclusive and not given):
+        _invalid("specify exactly one of --check, --check-tcp and --check-command")
+    for kind, target in given.items():
+        option = _CHECK_OPTIONS[kind]
+        if len(target) > _LONGEST_CHECK or re.search("[\ud800-\udfff]", target):
+            _invalid(f"{option} must be UTF-8 text of at most {_LONGEST_CHECK} characters")
+        check: dict[str, Any] = {kind: target}
+        if request.is_group or ip_of(request.unit):
+            check |= {"interval": "1s", "failures": 2}
+            check |= {"exclusive": True} if exclusive else {"required": False}
+        elif exclusive:  # the check must choose the host before the service starts
+            check |= {"exclusive": True, "standby": True}
+        table["check"] = check
+        _parsed(option, table)
+    return request._replace(table=table)
+
+
+def is_address(word: str) -> bool:
+    """Return whether the word is meant as an address, even a mistyped one."""
+    pattern = rf"{ADDRESS}|(\d+\.[\d.]+|[\da-fA-F]*:[\da-fA-F:.]*)($|[-/%])"
+    return re.match(pattern, word) is not None
+
+
+def unit_name(word: str) -> str:
+    """Return the full name of a service or target."""
+    if word.endswith((".socket", ".path", ".mount", ".automount", ".slice")):
+        _invalid(f"{word} is not a service: specify the service that uses it")
+    if word.startswith(("raftd-elect@", "raftd-fence@", "raftd-replica@", "raftd-nodes")):
+        _invalid(f"{word} belongs to raftd: specify your own service, such as nginx")
+    if len(word) > _LONGEST_NAME or not word.isascii() or word.startswith(("@", ".")):
+        _invalid(f"{word[:60]!r} is not a valid unit name: see `systemctl list-unit-files`")
+    return elected_name(word)
+
+
+def address_parts(word: str) -> tuple[str, str, str]:
+    """Split an address or its unit name into the canonical IP, the length and the interface."""
+    if word.startswith(ADDRESS):
+        word = unescaped(f"{word.removeprefix(ADDRESS).removesuffix('.service')}.service")
+    text, length, interface, *_ = *re.split("[-/]", word, maxsplit=2), "", ""
+    if "%" in text:
+        _invalid(f"{word}: specify the interface with --interface instead of %")
+    try:
+        return str(ipaddress.ip_address(text)), length, interface.replace("/", "-")
+    except ValueError:
+        _invalid(f"{word!r} is not an IP address: use a form such as 192.0.2.10/24")
+
+
+def wanted_by(unit: str) -> Wanted:
+    """Parse the name of a raftd-address@ service, as its process does."""
+    try:
+        return parse(unescaped(unit.removeprefix(ADDRESS)))
+    except AddressError as error:
+        _invalid(str(error))
+
+
+def _address_unit(word: str, default_interface: str | None) -> str:
+    ip, length, own_interface = address_parts(word)
+    try:
+        instance = f"{ip}-{ipaddress.ip_interface(f'{ip}/{length}').network.prefixlen}"
+    except ValueError:
+        example = f"{ip}/{64 if ':' in ip else 24}"
+        _invalid(f"{word} needs the prefix length of its network, as in {example}")
+    if (interface := own_interface or default_interface) is not None:
+        if not interface.isprintable() or not re.fullmatch(r"[^\s/:$\\]+", interface):
+            _invalid(f"{interface!r} cannot be used as an interface name: see `ip link`")
+        # As systemd-escape does, except that dashes stay, as in names that are written by hand.
+        unsafe = rb"[^\w.-]|\.(?=(?:service|target|timer)$)"
+        instance += (
+            "-" + re.sub(unsafe, lambda m: b"\\x%02x" % m[0][0], interface.encode()).decode()
+        )
+    wanted_by(unit := unit_name(f"{ADDRESS}{instance}.service"))
+    return unit
+
+
+def _parsed(option: str, table: Mapping[str, Any]) -> settings.Settings:
+    try:
+        return settings.from_table(table)
+    except ValueError as error:
+        _invalid(f"invalid {option}: {error}")
+
+
+def _invalid(message: str) -> NoReturn:
+    raise Failure(message, ExitCode.USAGE) from None
