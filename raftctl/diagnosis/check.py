@@ -28,7 +28,10 @@ def evaluate(status: Status) -> tuple[State, str]:
     found = findings.of(status)
     if not found:
         tolerated = status_view.tolerated(status)
-        return State.OK, f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
+        message = f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
+        if drained := [each["name"] for each in status["members"] if each.get("drained")]:
+            message += f"; {', '.join(drained)} {'is' if len(drained) == 1 else 'are'} drained"
+        return State.OK, message
     state, message = state_of(found), findings.message(found[0])
     if state is State.UNKNOWN:
         message = f"the state of services and jobs is unknown: {message}"

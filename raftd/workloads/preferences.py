@@ -89,3 +89,18 @@ def should_return(
     if chosen is None or chosen.node not in preference.nodes:
         return False
     return chosen.lease == lease and chosen.status is Status.WAITS
+
+
+def drained_target(
+    preference: Preference, candidates: Sequence[Candidate], drained: Collection[str]
+) -> str | None:
+    """Return the most preferred node to which the set would fail back after an undrain, or None."""
+    leases, fit_ms = {each.node: each.lease for each in candidates}, preference.return_after_ms
+    for node in preference.nodes:
+        if node in drained and node in leases:
+            others = set(drained) - {node}
+            if should_return(
+                preference, candidates, others, leases[node], fit_ms=fit_ms, is_rebooting=False
+            ):
+                return node
+    return None

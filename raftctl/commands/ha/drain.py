@@ -7,10 +7,12 @@ from contextlib import suppress
 
 import click
 
+from raftctl.commands.ha import drain_strict
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
 from raftd.client.protocol import KV, NODE
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import encoding, survey
@@ -23,14 +25,20 @@ from raftd.workloads.status import Status
 _EXAMPLES = """
 raftctl drain           the local node, for example before an upgrade
 raftctl drain node2     another node
+raftctl drain --strict  fail unless it is safe to power the host off
 """
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("name", required=False, shell_complete=complete_members)
 @click.option("--force", is_flag=True, help="Drain even if no other voter can become the leader.")
+@click.option(
+    "--strict",
+    is_flag=True,
+    help="Fail unless the node's services run on other hosts and the node is safe to stop.",
+)
 @pass_session
-def drain(session: CommandSession, name: str | None, force: bool) -> None:
+def drain(session: CommandSession, name: str | None, force: bool, strict: bool) -> None:
     """Move leadership and services off a node for maintenance.
 
     NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
@@ -40,6 +48,11 @@ def drain(session: CommandSession, name: str | None, force: bool) -> None:
     The node stays drained, even across restarts, until you run `raftctl undrain`. A drained node
     still votes and replicates all data, but it becomes the leader or runs a service only if no
     other node can. `raftctl status` shows it as drained.
+
+    By default, the command succeeds even if a service cannot move. With --strict, the exit status
+    is 6 if a service stays on the node, if it does not run or fails its health check on its new
+    host, or if the quorum or a replicated disk needs the node. The node stays drained, so you can
+    fix the cause and repeat the command.
     """
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
@@ -48,15 +61,26 @@ def drain(session: CommandSession, name: str | None, force: bool) -> None:
     if not session.json:
         session.printer.lines([clean(f"{who} is drained: it is not the leader")])
     units = _move_units(session, who, before)
+    reasons: list[str] = []
+    if strict:
+        reasons, units, _ = drain_strict.wait(session, who, dict(units))
     if session.json:
         found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
-        session.printer.json({"name": who, "drained": True, "units": found})
+        verdict = {"safe_to_stop": not reasons, "reasons": reasons} if strict else {}
+        session.printer.json({"name": who, "drained": True, "units": found, **verdict})
     for unit, each in () if session.json else units:
         message = f"{unit} {each.state} on {each.node}"
         if each.node == who:
             why = "it is in maintenance mode" if each.status.is_held else "no other node can run it"
             message = f"{unit} stays on {who}, because {why}"
         session.printer.lines([clean(message)])
+    if reasons:
+        session.printer.flush()
+        message = f"{who} is drained, but not safe to stop: {'; '.join(reasons)}"
+        remedy = f"Run `raftctl doctor` for advice, or `raftctl undrain {who}` to cancel the drain"
+        raise Failure(f"{message}. {remedy}", ExitCode.REFUSED)
+    if strict and not session.json:
+        session.printer.lines([clean(f"{who} is safe to stop")])
 
 
 def _move_units(

@@ -5,10 +5,12 @@ raftd.workloads.preferences ranks the hosts.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
 
+from raftctl.diagnosis import failback
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_members, complete_units
@@ -57,8 +59,8 @@ def prefer(
     has failed.
 
     A running service fails back to a preferred host only with --return-after, and never in
-    maintenance mode or during a reboot. `raftctl units move` suspends failback until you run this
-    command again.
+    maintenance mode, during a reboot, or to a drained host. `raftctl units move` suspends failback
+    until you run this command again.
     """
     name = survey.unit_named(session, unit)
     if none and (nodes or return_after):
@@ -81,6 +83,9 @@ def prefer(
     waiting = {each.node for each in found.units.get(name, ())}
     if absent := [each for each in nodes if each not in waiting]:
         lines.append(f"{agent_of(name)} is not currently running on {', '.join(absent)}")
+    if found.drained:
+        with suppress(Failure):  # the preference has been saved
+            lines += failback.hints(name, Survey(session))
     session.printer.lines(map(text.clean, lines))
 
 

@@ -53,7 +53,8 @@ def status(session: CommandSession, checks: bool) -> int:
     With --check, the exit status is that of a Nagios, Icinga or Checkmk plugin:
 
     \b
-    0  ok        there are no findings (see `raftctl doctor`)
+    0  ok        there are no findings (see `raftctl doctor`); the line also
+                 lists drained nodes
     1  warning   the cluster accepts writes, but there is a problem with a
                  member, a service, a job, a reboot or a backup
     2  critical  the cluster does not accept writes (even briefly, during a
@@ -73,12 +74,26 @@ def status(session: CommandSession, checks: bool) -> int:
     else:
         shape: Status = answer  # type: ignore[assignment]
         printer.lines(status_view.lines(shape, printer.columns, printer.paint, now_ms))
+        if hints := _failback_hints(session, shape):
+            printer.lines(["", *map(clean, hints)])
     return ExitCode.OK if answer["writable"] else ExitCode.NO_QUORUM
+
+
+def _failback_hints(session: CommandSession, answer: Status) -> list[str]:
+    if not answer["writable"] or not any(each.get("drained") for each in answer["members"]):
+        return []
+    from raftctl.diagnosis import failback  # noqa: PLC0415 - it would slow down every status check
+
+    return failback.all_hints(session)
 
 
 def _check(session: CommandSession, now_ms: int) -> int:
     try:
-        state, message = check.evaluate(turns.warn(session, fetch_status(session), now_ms))  # type: ignore[arg-type]
+        answer: Status = turns.warn(session, fetch_status(session), now_ms)  # type: ignore[assignment]
+        state, message = check.evaluate(answer)
+        if state is check.State.OK and (hints := _failback_hints(session, answer)):
+            more = f" (and {len(hints) - 1} more: see raftctl status)" if hints[1:] else ""
+            message += f"; {hints[0]}{more}"
     except Failure as failure:
         state, message = check.of_failure(failure)
     except (LookupError, TypeError):

@@ -173,12 +173,13 @@ def problem(status: Status) -> str | None:
     return None if status["writable"] else f"the cluster cannot write: {status.get('reason')}"
 
 
-def why_unsafe_to_stop(status: Status) -> str | None:
-    """Return why it is unsafe to stop this node, or None."""
+def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
+    """Return why it is unsafe to stop the node, by default the local one, or None."""
+    node = node or status["node"]
     if not status["writable"]:
         return f"the cluster cannot write: {status.get('reason')}"
-    if status["node"] not in status["must_not_stop"]:
+    if node not in status["must_not_stop"]:
         return None
     silent = [each["name"] for each in status["members"] if not each["reachable"]]
     why = f"no response from {', '.join(silent)}" if silent else "run `raftctl status` for details"
-    return f"the cluster cannot write without {status['node']}: {why}"
+    return f"the cluster cannot write without {node}: {why}"

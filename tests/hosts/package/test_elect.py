@@ -27,9 +27,10 @@ def test_a_unit_runs_on_one_host_at_a_time(three_hosts: Hosts) -> None:
     first.until("""raftctl -o json units | grep '"node":"node1","state":"[^"]*","works":true'""")
     assert first.out("raftctl", "units", "move", "app", "node3") == "node3 runs app.service"
     wait_for_work(third)
-    assert first.out("raftctl", "drain", "node3").splitlines() == [
+    assert first.out("raftctl", "drain", "--strict", "node3").splitlines() == [
         "node3 is drained: it is not the leader",
         "app.service runs on node1",
+        "node3 is safe to stop",
     ]
     # The unit ignores that it should stop, nobody sees that, and raftctl is killed, too.
     first.run("mkdir", "/etc/systemd/system/app.service.d")

@@ -82,6 +82,22 @@ def test_a_move_suspends_the_return_until_the_next_preference(raftctl, cluster):
     assert preferences.decode(cluster.keys[KEY]).returns
 
 
+def test_a_drain_that_holds_up_a_failback_is_reported(raftctl, cluster, daemon):
+    status = canned.healthy()
+    status["members"][1]["drained"] = True
+    daemon.answers["GetStatus"] = {"status": status}
+    cluster.keys["raftd/drained/node2"] = ""
+    hint = "app.service does not fail back until you run `raftctl undrain node2`"
+    assert hint not in raftctl(*PREFER, "node2").text
+    assert hint not in raftctl(*PREFER, "node1", "node2", "--return-after", "5m").text
+    assert hint in raftctl(*PREFER, "node2", "--return-after", "5m").text
+    assert hint in raftctl("status").text
+    checked = raftctl("status", "--check")
+    assert (checked.code, checked.text.endswith(f"; node2 is drained; {hint}\n")) == (0, True)
+    cluster.units["app.service"][1] = ("node2", Status.UNFIT)
+    assert hint not in raftctl("status").text
+
+
 def test_a_standby_that_cannot_start_is_none(raftctl, cluster):
     cluster.units["app.service"][1] = ("node2", f"{Status.CANNOT_START}app.service is masked")
     assert listed(raftctl)["next"] is None

@@ -24,6 +24,11 @@ def _with(**fields: Any) -> dict[str, Any]:
     ("status", "code", "line"),
     [
         (canned.healthy(), 0, "OK: node2 leads, the cluster tolerates 1 more failure"),
+        (
+            _with(drained=True),
+            0,
+            "OK: node2 leads, the cluster tolerates 1 more failure; node3 is drained",
+        ),
         (canned.one_down(), 1, "WARNING: node3: does not respond"),
         (_with(warnings=[_CLOCK]), 1, f"WARNING: node3: {_CLOCK}"),
         (

@@ -1,0 +1,110 @@
+"""`wait` decides whether a drained node can be stopped without an outage, for `drain --strict`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.survey import Survey
+from raftd.ha.reboot.steps import why_unsafe_to_stop
+from raftd.workloads import agents, disks, services
+from raftd.workloads.condition import DOWN_MS, Service
+from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
+from raftd.workloads.services import Candidate, Move
+from raftd.workloads.status import Status
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster import responses
+
+
+class Verdict(NamedTuple):
+    reasons: list[str]
+    """Why the node must not be stopped. The list is empty if stopping is safe."""
+    holders: list[tuple[str, Candidate]]
+    """The services that the drain has moved or that are among the reasons, with their holders."""
+    is_moving: bool
+    """A service that is among the reasons is still starting or moving."""
+
+
+def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
+    """Wait until the node can be stopped, or until the timeout has passed without progress.
+
+    `had` lists the services that the node held when the drain began. Raises Failure."""
+    end = time.monotonic() + session.seconds
+    limit = end + DOWN_MS / 1000  # hosts can take turns at a failing start indefinitely
+    while (verdict := _examine(session, node, had)).reasons:
+        now = time.monotonic()
+        if verdict.is_moving:
+            end = min(now + session.seconds, limit)
+        if now >= end:
+            break
+        time.sleep(survey.POLL_S)
+    return verdict
+
+
+def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
+    status: responses.Status = fetch_status(session)  # type: ignore[assignment]
+    responding = {each["name"] for each in status["members"] if each["reachable"]}
+    found, moves = Survey(session), below(session, SERVICES)
+    reports = {AGENTS + key: agents.decode(each) for key, each in below(session, AGENTS).items()}
+    # A unit keeps its record if it was elected separately before it joined another set.
+    parts = {unit for each in reports.values() for unit in each.units}
+    reasons, holders, is_moving = [], [], False
+    for unit in sorted({*found.units, *moves.keys() - parts}):
+        queue = found.units.get(unit, [])
+        if unit not in had and not _involves(node, queue, moves.get(unit, "")):
+            continue
+        own = {e.lease: reports.get(report_of(unit, e.lease), agents.Report()) for e in queue}
+        if why := _why_not_elsewhere(node, Service(queue, own), responding):
+            reasons.append(f"{unit} {why}")
+            is_moving |= bool(queue) and (queue[0].status is Status.WAITS or not found.stays(unit))
+        if queue and (why or unit in had):
+            holders.append((unit, queue[0]))
+    if why := why_unsafe_to_stop(status, node):
+        reasons.append(why)
+    return Verdict([*reasons, *_stale_disks(session, status, node)], holders, is_moving)
+
+
+def _stale_disks(session: Session, status: responses.Status, node: str) -> Iterator[str]:
+    """Yield the findings about disks whose only current copy may be on the node. A service whose
+    own disk has failed uses that copy over the network."""
+    for each in status.get("findings", ()):
+        if each["code"] == "replica-stale":
+            is_needed = each["blocks_reboot"]
+            if node != status["node"]:  # that field is only about the responding node
+                disk = disks.decode_all(below(session, DISKS), {}).get(each["subject"])
+                is_needed = disk is not None and node in disk.record.hosts
+            if is_needed:
+                yield findings.message(each)
+
+
+def _involves(node: str, queue: list[Candidate], record: str) -> bool:
+    """Return whether the node holds a service, has just given it up, or could take it over.
+
+    The record of the last move lets a repeated drain find the services of the first drain."""
+    move = services.decode(Move(), record)
+    if node == (move.node or move.before) or any(each.node == node for each in queue[:1]):
+        return True
+    if not queue or queue[0].status.is_held:
+        return False
+    return node == move.before or any(each.node == node and each.works for each in queue)
+
+
+def _why_not_elsewhere(node: str, service: Service, responding: Collection[str]) -> str | None:
+    """Return why a service does not count as running on another host, or None if it does."""
+    if not service.candidates:
+        return "has no agent on any host"
+    holder = service.candidates[0]
+    if holder.node == node:
+        return f"is in maintenance mode on {node}" if service.is_held else f"is still on {node}"
+    if holder.node not in responding or service.is_left_over:
+        return f"may be down, because its agent on {holder.node} does not respond"
+    if holder.status in {Status.WAITS, Status.RUNS}:
+        return None if service.says_it_runs else f"is starting or stopping on {holder.node}"
+    # The set that contains a part is examined separately.
+    is_fine = holder.status in {Status.HELD, Status.PART}
+    return None if is_fine else f"on {holder.node} {holder.state}"

@@ -1,0 +1,121 @@
+"""`raftctl drain --strict` succeeds only if stopping the node causes no outage."""
+
+import itertools
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from raftctl.commands.ha import drain_strict
+from raftd.ha.cluster import survey
+from raftd.workloads import services
+from raftd.workloads.services import Move
+from raftd.workloads.status import Status
+from tests.raftctl.ha.test_units import Cluster
+from tests.support import canned
+
+STRICT = ("drain", "--strict")
+FAILED = "could not start (exit-code)"
+LEFT, ARRIVED, UNRELATED = Move("", "node1"), Move("node2", "node1"), Move("node2", "node3")
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon, monkeypatch):
+    """app.service can leave node1. db.service is down, but has nothing to do with node1."""
+    clock = SimpleNamespace(monotonic=itertools.count(step=30).__next__, sleep=lambda _: None)
+    monkeypatch.setattr(drain_strict, "time", clock)
+    monkeypatch.setattr(survey, "POLL_S", 0.0)
+    return Cluster(daemon)
+
+
+def reasons(raftctl, *words):
+    result = raftctl(*STRICT, *words, "-o", "json")
+    found = json.loads(result.out)
+    assert (result.code, found["safe_to_stop"]) == ((6, False) if found["reasons"] else (0, True))
+    return "; ".join(found["reasons"])
+
+
+def test_it_succeeds_after_the_services_have_moved(raftctl):
+    result = raftctl(*STRICT)
+    assert result.code == 0
+    assert result.text.splitlines()[1:] == ["app.service runs on node2", "node1 is safe to stop"]
+
+
+def test_only_a_strict_drain_fails_and_the_node_stays_drained(raftctl, cluster):
+    cluster.units["db.service"] = [("node1", "runs"), ("node2", Status.UNFIT)]
+    result = raftctl(*STRICT)
+    assert (result.code, "safe to stop" in result.text) == (6, False)
+    assert "not safe to stop: db.service is still on node1" in result.err
+    assert "raftd/drained/node1" in cluster.keys
+    assert raftctl("drain").code == 0
+
+
+@pytest.mark.parametrize(
+    ("queue", "move", "why"),
+    [
+        ({"node1": Status.HELD, "node2": "waits"}, Move(), "is in maintenance mode on node1"),
+        ({"node2": FAILED}, LEFT, f"on node2 {FAILED}"),
+        ({"node2": "waits"}, LEFT, "is starting or stopping on node2"),
+        ({"node2": Status.AILING}, ARRIVED, f"on node2 {Status.AILING}"),
+        ({"node2": FAILED, "node1": "waits"}, UNRELATED, f"on node2 {FAILED}"),
+        ({"node4": "runs"}, LEFT, "may be down, because its agent on node4 does not respond"),
+        ({}, LEFT, "has no agent on any host"),
+        ({}, ARRIVED, ""),
+        ({"node2": "runs", "node1": "waits"}, ARRIVED, ""),
+        ({"node2": Status.HELD_STOPPED, "node1": "waits"}, ARRIVED, ""),
+    ],
+)
+def test_a_repeated_drain_examines_the_services_that_have_left(raftctl, cluster, queue, move, why):
+    cluster.units["db.service"] = [*queue.items()]
+    cluster.keys["raftd/services/db.service"] = services.encode(move)
+    assert reasons(raftctl) == (why and f"db.service {why}")
+
+
+def test_it_waits_beyond_the_timeout_for_a_second_standby(raftctl, cluster, monkeypatch):
+    cluster.units["db.service"] = [("node2", FAILED), ("node3", "waits"), ("node1", "waits")]
+    states = ["waits", "runs"]
+
+    def advance(_):
+        cluster.units["db.service"] = [("node3", states.pop(0)), ("node1", "waits")]
+
+    monkeypatch.setattr(drain_strict.time, "sleep", advance)
+    assert (reasons(raftctl), states) == ("", [])
+
+
+def test_a_restarting_set_does_not_run_and_its_parts_are_not_listed(raftctl, cluster):
+    report = {"phase": "restarting", "units": ["app.service", "part.service"]}
+    cluster.keys["raftd/agents/app.service/2.json"] = json.dumps(report)
+    cluster.keys["raftd/services/part.service"] = services.encode(LEFT)
+    assert reasons(raftctl) == "app.service is starting or stopping on node2"
+
+
+def test_the_quorum_must_not_need_the_named_node(raftctl, cluster, daemon):
+    cluster.units = {}
+    daemon.answers["GetStatus"] = {"status": canned.one_down()}
+    assert reasons(raftctl, "node2").startswith("the cluster cannot write without node2")
+    assert reasons(raftctl, "node3") == ""
+
+
+@pytest.mark.parametrize(
+    ("node", "blocks", "is_needed"),
+    [
+        ("node1", True, True),
+        ("node1", False, False),
+        ("node2", False, True),
+        ("node3", True, False),
+    ],
+)
+def test_a_replicated_disk_must_not_need_the_node(
+    raftctl, cluster, daemon, node, blocks, is_needed
+):
+    cluster.units = {}
+    record = {
+        "id": "1",
+        "secret": "s",
+        "hosts": ["node1", "node2"],
+        "addresses": ["10.0.0.1", "10.0.0.2"],
+    }
+    cluster.keys["raftd/disks/shop"] = json.dumps(record)
+    stale = {"code": "replica-stale", "subject": "shop", "cause": "stale", "blocks_reboot": blocks}
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [stale]}}
+    assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
