@@ -4,6 +4,8 @@
 
     power-cut      the time without a response after a power cut of the holder
     partition      the same after a partition that isolates the holder
+    nginx-check    the same after the holder's nginx stops or hangs, with a health check
+    nginx-elected  the same after a power cut, if raftd elects nginx together with its address
     restarts       restarts, a package upgrade, a reload and needrestart, with ten addresses
     frozen-disks   all three data file systems are frozen
     link-cut       only the link between the holder and the leader is cut
@@ -30,6 +32,7 @@ from pathlib import Path
 
 from tests.compatibility.upgrade import history
 from tests.hosts.package import debian, earlier, faults
+from tests.hosts.package import failover_nginx as nginx
 from tests.hosts.package import failover_scenarios as scenarios
 from tests.hosts.package.failover_lab import KEEPALIVED, RAFTD, SHORT_TTL, Lab
 from tests.hosts.package.long_run import say
@@ -73,6 +76,45 @@ class Bench:
 
     def partition(self):
         self._takeovers("partition", scenarios.partition)
+
+    def nginx_check(self):
+        contenders = [nginx.with_check(each) for each in (self._raftd, KEEPALIVED)]
+        with self._nginx_lab(*contenders) as lab:
+            lab.start(*contenders)
+            for fault in (nginx.stopped, nginx.hung):
+                title, runs = f"nginx {fault.__name__}", []
+                for number in range(self._options.rounds):
+                    node = scenarios.prepare(lab, self._chance, leads=number % 3 == 2)
+                    since = time.monotonic()
+                    runs.append(nginx.failure(lab, node, fault))
+                    self._progress(f"{title} on {node}, gap in pings", lab.reports(since))
+                for name, field in (
+                    (title, "total_s"),
+                    (f"{title}, from the last passing probe", "since_pass_s"),
+                ):
+                    own, other = (
+                        [getattr(run[each], field) for run in runs] for each in contenders
+                    )
+                    ratio = statistics.median(own) / statistics.median(other)
+                    self._cell(
+                        name, RAFTD, f"{_median_and_range(own)}; {ratio:.2f} of keepalived's"
+                    )
+                    self._cell(name, KEEPALIVED, _median_and_range(other))
+
+    def nginx_elected(self):
+        title, times, reports = "power cut of an elected nginx with --ttl 3s", [], []
+        with self._nginx_lab(nginx.ELECTED) as lab:
+            nginx.elect(lab)
+            for number in range(self._options.rounds):
+                node = scenarios.prepare(lab, self._chance, leads=number % 3 == 2)
+                since = time.monotonic()
+                times.append(nginx.power_cut(lab, node))
+                reports += lab.reports(since).values()
+                self._progress(title, lab.reports(since))
+            self._cell(f"{title}: HTTP", RAFTD, _median_and_range(times))
+            self._cell(
+                f"{title}: ping", RAFTD, f"{describe_times(reports)}; {describe_overlaps(reports)}"
+            )
 
     def restarts(self):
         with self._lab(self._raftd.with_addresses(10), KEEPALIVED.with_addresses(10)) as lab:
@@ -156,11 +198,22 @@ class Bench:
             self._undisturbed(f"{minutes:g} minutes of load with {len(runs)} blackouts", runs)
 
     @contextmanager
-    def _lab(self, *contenders, disks=False, installed=None):
+    def _nginx_lab(self, *contenders):
+        """Boot hosts that also have nginx. The caller starts the contenders."""
+        system = _system(self._options, *nginx.PACKAGES)
+        with (
+            debian.installed(system, self._shared / "raftd.deb") as installed,
+            self._lab(*contenders, installed=installed, start=False) as lab,
+        ):
+            nginx.configure(lab)
+            yield lab
+
+    @contextmanager
+    def _lab(self, *contenders, installed=None, **options):
         """Boot hosts, and save their journals if the row fails."""
         tree, failures = installed or self._installed, len(self.failures)
         logs = Path(tempfile.mkdtemp(dir=self._shared))
-        with Lab.boot(tree, self._shared, logs, contenders, disks=disks) as lab:
+        with Lab.boot(tree, self._shared, logs, contenders, **options) as lab:
             is_finished = False
             try:
                 yield lab
@@ -222,7 +275,10 @@ class Bench:
 
 
 def describe_times(reports):
-    gaps = [each.gap_s for each in reports]
+    return _median_and_range([each.gap_s for each in reports])
+
+
+def _median_and_range(gaps):
     return f"{statistics.median(gaps):.2f} s ({min(gaps):.2f} to {max(gaps):.2f})"
 
 
@@ -238,9 +294,9 @@ def _disturbances(reports):
     return f"longest gap {max(gaps):.2f} s, {counts}"
 
 
-def _system(options):
+def _system(options, *packages):
     # keepalived.service needs kill(1) from procps for a reload.
-    return debian.system(options.system, "keepalived", "needrestart", "procps")
+    return debian.system(options.system, "keepalived", "needrestart", "procps", *packages)
 
 
 def _options():

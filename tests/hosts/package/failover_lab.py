@@ -29,7 +29,7 @@ vrrp_instance address{number} {{
     virtual_ipaddress {{
         {address}/32
     }}
-}}
+{tracking}}}
 """
 
 
@@ -37,7 +37,10 @@ class Contender(NamedTuple):
     name: str
     addresses: tuple[str, ...]
     settings: str = ""
-    """The content of the unit's file for each address, if it has a file."""
+    """The content of the unit's file for each address, if it has a file. For keepalived, it is
+    the content of a vrrp_script block."""
+    service: str = ""
+    """The elected service whose set contains the addresses, unless they are elected themselves."""
 
     @property
     def is_raftd(self):
@@ -46,6 +49,8 @@ class Contender(NamedTuple):
     @property
     def units(self):
         """The units that raftd elects."""
+        if self.service:
+            return [self.service]
         return [f"raftd-address@{each}-24.service" for each in self.addresses if self.is_raftd]
 
     @property
@@ -74,9 +79,10 @@ class Lab:
 
     @classmethod
     @contextmanager
-    def boot(cls, installed, shared, logs, contenders, *, disks=False):
+    def boot(cls, installed, shared, logs, contenders, *, disks=False, start=True):
         """Form a cluster with TLS, and start the contenders. With `disks`, each node has its data
-        on a file system of its own, and the hosts must not reboot."""
+        on a file system of its own, and the hosts must not reboot. Without `start`, the lab only
+        observes the contenders' addresses."""
         addresses = [address for each in contenders for address in each.addresses]
         with Hosts.boot(installed, shared, logs) as hosts, Probe(hosts, addresses) as probe:
             lab = cls(hosts, probe)
@@ -85,7 +91,8 @@ class Lab:
                 lab.each(lambda node: faults.add_data_disk(hosts[node]))
             hosts.form_cluster("--tokens")
             lab.note_start(*hosts)
-            lab.start(*contenders)
+            if start:
+                lab.start(*contenders)
             yield lab
 
     def each(self, function, nodes=()):
@@ -191,7 +198,11 @@ class Lab:
 
 
 def _vrrp(contender, node):
-    return "".join(
-        _VRRP_INSTANCE.format(number=number, priority=_PRIORITIES[node], address=address)
+    script = contender.settings and f"vrrp_script check {{{contender.settings}}}\n"
+    tracking = script and "    track_script {\n        check\n    }\n"
+    return script + "".join(
+        _VRRP_INSTANCE.format(
+            number=number, priority=_PRIORITIES[node], address=address, tracking=tracking
+        )
         for number, address in enumerate(contender.addresses, 1)
     )

@@ -102,6 +102,13 @@ def stopped(group):
         yield
 
 
+def terminate(group):
+    """Send SIGTERM to the processes of a control group."""
+    for pid in (group / "cgroup.procs").read_text().split():
+        with suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGTERM)
+
+
 def _signal(process, number):
     with suppress(ProcessLookupError):
         signal.pidfd_send_signal(process, number)
