@@ -16,6 +16,8 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration, moment
 from raftd.ha.cluster import survey
+from raftd.workloads.agents import CHECK_PENDING
+from raftd.workloads.status import Status
 
 _EXAMPLES = """
 raftctl explain           the last leader change
@@ -102,13 +104,19 @@ def _unit_facts(found: dict[str, Any]) -> Facts:
     where = f"runs on {found['runs_on']}" if found["runs_on"] else "is not reported as running"
     move = f"{found['move']}, {moment(found['time_ms'])}" if found["move"] else "none is recorded"
     cause, down_ms = found["cause"], found["down_ms"]
+    down = None if down_ms is None else f"for at least {duration(down_ms)}"
     earlier = len(found["outages"]) - _OUTAGES
     return [
         ("Unit", f"{found['unit']} {where}"),
         ("Last move", move),
         ("Cause", f"on {found['previous']}: {cause}" if found["previous"] else cause),
-        ("Down", None if down_ms is None else f"for at least {duration(down_ms)}"),
-        ("Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in found["hosts"])),
+        ("Down", f"for {found['outage']['length']}" if found["outage"] else down),
+        ("Hosts", "; ".join(f"{each['node']}: {_state(each)}" for each in found["hosts"])),
         ("Outages", f"{earlier} earlier ones: `raftctl events` lists all" if earlier > 0 else None),
         *(("Outage", each["text"]) for each in found["outages"][-_OUTAGES:]),
     ]
+
+
+def _state(host: dict[str, str]) -> str:
+    is_pending = host["state"] == Status.UNFIT and host["check"] == CHECK_PENDING
+    return "its check has no result yet" if is_pending else host["state"]

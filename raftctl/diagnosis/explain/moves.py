@@ -14,7 +14,7 @@ from raftd.ha.cluster.keys import history_pages
 from raftd.ha.cluster.session import Session
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
-from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Event
@@ -74,16 +74,32 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     return list(found.values())
 
 
-def failures(session: Session, unit: str, since: int) -> dict[str, str]:
-    """Return the last failure that each host reported after the revision `since`."""
-    found: dict[str, str] = {}
+def has_expired(session: Session, unit: str, node: str, since: int, until: int = _ALL) -> bool:
+    """Return whether the lease with which `node` last ran the unit expired between two revisions.
+    False means that it did not, or that the history cannot show it."""
+    ends: dict[str, Event] = {}
     for event in islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED):
-        if event["revision"] <= since:
-            break
-        state = text(event.get("value"))
-        if state and Candidate(event["node"], 0, state, 0).has_failed:
-            found.setdefault(event["node"], state)
-    return found
+        if event["revision"] > until:
+            continue
+        if (value := event.get("value")) is None:
+            ends[event["key"]] = event
+        elif event["node"] == node and Status.of(text(value)).is_running:
+            end = ends.get(event["key"])
+            return end is not None and end["revision"] > since and is_expiry(end, node)
+    return False
+
+
+def is_expiry(deletion: Event, owner: str) -> bool:
+    """Return whether a key of the node `owner` is known to have been deleted by a lease's expiry.
+
+    An agent revokes its lease through its own node, whereas the leader expires leases. The two
+    cannot be told apart if `owner` is the leader. A restore deletes keys in the name of no node."""
+    return bool(deletion.get("lease")) and deletion["node"] not in {owner, ""}
+
+
+def lease_of(event: Event) -> str:
+    """Return the part of the name that an agent's queue key and report key have in common."""
+    return text(event["key"]).rpartition("/")[2].removesuffix(".json")
 
 
 def history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:

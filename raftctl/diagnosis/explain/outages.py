@@ -1,8 +1,8 @@
-"""Finds outages: the intervals in which an elected unit ran on no host.
+"""Finds outages: the intervals in which an elected unit ran on no host, or failed its check.
 
-They are derived from the history of the agents' keys: the status in the queue, and the phase in the
-report. Times are those of log entries, so they come from one clock. All reads are stale, so they
-work without a quorum.
+They are derived from the history of the agents' keys: the status in the queue, the report, and the
+reason for a stop. Times are those of log entries, so they come from one clock. All reads are stale,
+so they work without a quorum.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import groupby, islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftctl.diagnosis.explain import leaders
-from raftctl.diagnosis.explain.moves import history, text
+from raftctl.diagnosis.explain.moves import history, is_expiry, lease_of, text
 from raftctl.diagnosis.explain.records import Records
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.failure import Failure
@@ -20,8 +20,8 @@ from raftd.ha.base.formats import duration, moment
 from raftd.ha.cluster.session import Session
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
-from raftd.workloads import agents
-from raftd.workloads.keys import AGENTS, UNITS
+from raftd.workloads import agents, services
+from raftd.workloads.keys import AGENTS, SERVICES, UNITS
 from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
@@ -35,6 +35,11 @@ _CLOCK_FACTOR = 1.12
 """The voters multiply the TTL and the grace period by this factor, to allow for slewed clocks."""
 _GRACE_MS = 10_000
 """The start or stop of a node extends a direct lease by this time."""
+_FAILED_CHECK = "has failed (check: "
+"""Agents of all releases store this reason when they stop a service because of its check."""
+
+# The causes of outages that began before anything was recorded.
+CHECK, SILENT = "check", "silent"
 
 
 class Outage(NamedTuple):
@@ -45,24 +50,36 @@ class Outage(NamedTuple):
     previous: str
     start_ms: int
     earliest_ms: int | None
-    """This equals `start_ms` if the agent recorded the stop. Otherwise the set stopped at some time
-    between the two. None if that time has no known bound."""
+    """This equals `start_ms` if the agent recorded the stop or its last passing probe. Otherwise
+    the outage began at some time between the two. None if that time has no known bound."""
     end_ms: int | None = None
     node: str | None = None
+    code: str | None = None
+    """CHECK if the health check failed, or SILENT if `previous` stopped responding."""
 
     def as_json(self, now_ms: int) -> dict[str, Any]:
         return self._asdict() | {"duration_ms": self._until(now_ms) - self.start_ms}
 
     def in_words(self, now_ms: int) -> str:
-        least = duration(self._until(now_ms) - self.start_ms)
         end = "(ongoing)" if self.end_ms is None else f"until {moment(self.end_ms)}"
-        when = f"from {moment(self.start_ms)} {end}"
-        if self.earliest_ms == self.start_ms:
-            return f"{when}, for {least}"
-        length = f"at least {least}"
-        if self.earliest_ms is not None:
-            length = f"{least} to {duration(self._until(now_ms) - self.earliest_ms)}"
-        return f"{when}, for {length}: it began earlier, but {self.previous} could not record when"
+        when = f"from {moment(self.start_ms)} {end}, for {self.length(now_ms)}"
+        is_exact = self.earliest_ms == self.start_ms
+        if self.code == SILENT:
+            return f"{when}: {self.previous} stopped responding, and its lease expired"
+        if self.code == CHECK:
+            start = "counted from the last passing probe" if is_exact else "it began earlier"
+            return f"{when}: the check failed on {self.previous} ({start})"
+        if is_exact:
+            return when
+        return f"{when}: it began earlier, but {self.previous} could not record when"
+
+    def length(self, now_ms: int) -> str:
+        """Describe the duration as one value, a range or a lower bound."""
+        least = duration(self._until(now_ms) - self.start_ms)
+        if self.earliest_ms is None:
+            return f"at least {least}"
+        most = duration(self._until(now_ms) - self.earliest_ms)
+        return least if least == most else f"{least} to {most}"
 
     def _until(self, now_ms: int) -> int:
         return max(self.start_ms, now_ms) if self.end_ms is None else self.end_ms
@@ -73,18 +90,15 @@ def outages(session: Session, unit: str, records: Records, *, is_elected: bool) 
     ongoing outage. Raises Failure."""
     events: list[Event] = []
     complete_from = 0
-    for prefix in (UNITS, AGENTS):
-        found = list(islice(history(session, f"{prefix}{unit}/", prefix=True), SEARCHED))
+    for key in (f"{UNITS}{unit}/", f"{AGENTS}{unit}/", f"{SERVICES}{unit}"):
+        found = list(islice(history(session, key, prefix=key.endswith("/")), SEARCHED))
         if len(found) == SEARCHED:
             complete_from = max(complete_from, found[-1]["revision"] + 1)
         events += found
     events = [each for each in events if each["revision"] >= complete_from]
-    ttl_ms = _ttl_ms(unit)
-    return [
-        _bounded(outage, ttl_ms, records) if has_expired else outage
-        for outage, has_expired in _replay(sorted(events, key=lambda each: each["revision"]))
-        if is_elected or outage.end_ms is not None
-    ]
+    events.sort(key=lambda each: each["revision"])
+    replayed = _replay(events, _ttl_ms(unit), records)
+    return [each for each in replayed if is_elected or each.end_ms is not None]
 
 
 class _Agent(NamedTuple):
@@ -93,6 +107,15 @@ class _Agent(NamedTuple):
     node: str
     status: Status = Status.WAITS
     phase: str = ""
+    check: str = ""
+    passed_ms: int | None = None
+    """When the last passing probe began, if the check fails and the agent has reported the time."""
+    written_ms: int = 0
+    """When the agent last wrote one of its keys."""
+
+    @property
+    def fails_check(self) -> bool:
+        return self.status is Status.AILING or self.check == agents.CHECK_FAILS
 
     @property
     def serves(self) -> bool:
@@ -100,14 +123,15 @@ class _Agent(NamedTuple):
 
         The status stays RUNS during a restart and a stop. Agents of raftd 0.2 report no phase."""
         is_up = self.status.is_running or self.status is Status.HELD
-        return is_up and self.phase not in {agents.RESTARTING, agents.STOPPING}
+        is_changing = self.phase in {agents.RESTARTING, agents.STOPPING}
+        return is_up and not is_changing and not self.fails_check
 
 
-def _replay(events: Iterable[Event]) -> Iterator[tuple[Outage, bool]]:
-    """Yield each outage, and whether it was noticed only because a lease expired."""
+def _replay(events: Iterable[Event], ttl_ms: int, records: Records) -> Iterator[Outage]:
     known: dict[str, _Agent] = {}
-    serving: _Agent | None = None
-    current: tuple[Outage, bool] | None = None
+    holder, node = "", ""  # the lease and the node of the last agent that served
+    since_ms = 0  # when the set last came into service
+    current: Outage | None = None
     is_unobserved = False  # the set is in maintenance mode, and its agent has gone
     for _, group in groupby(events, key=lambda each: each["revision"]):
         changes, before = list(group), dict(known)
@@ -119,30 +143,60 @@ def _replay(events: Iterable[Event]) -> Iterator[tuple[Outage, bool]]:
             if current is not None:
                 if lease in before and _was_steady(before[lease], known[lease]):
                     time_ms -= int(STEADY_S * 1000)
-                end_ms = max(time_ms, current[0].start_ms)
-                yield current[0]._replace(end_ms=end_ms, node=known[lease].node), current[1]
-            serving, current, is_unobserved = known[lease], None, False
-        elif serving is not None and _is_unobserved(known):
-            is_unobserved = True
-        elif serving is not None:
-            has_expired = not is_unobserved and len(known) < len(before)
-            earliest_ms = None if is_unobserved or has_expired else time_ms
-            current = Outage(serving.node, time_ms, earliest_ms), has_expired
-            serving = None
+                since_ms = max(time_ms, current.start_ms)
+                yield current._replace(end_ms=since_ms, node=known[lease].node)
+            since_ms = since_ms or time_ms
+            holder, node, current, is_unobserved = lease, known[lease].node, None, False
+        elif holder and current is None:
+            if _is_unobserved(known):
+                is_unobserved = True
+            elif is_unobserved or holder in known:
+                current = Outage(node, time_ms, None if is_unobserved else time_ms)
+            else:
+                code = SILENT if is_expiry(changes[0], node) else None
+                current = _bounded(Outage(node, time_ms, None, code=code), ttl_ms, records)
+                current = _not_before(current, before[holder].written_ms)
+        current = current and _not_before(_with_check(current, known.get(holder)), since_ms)
     if current is not None:
         yield current
 
 
 def _apply(event: Event, known: dict[str, _Agent]) -> None:
-    key, value = text(event["key"]), event.get("value")
-    lease = key.rpartition("/")[2].removesuffix(".json")
-    agent = known.get(lease, _Agent(event["node"]))
-    if value is None:
+    key, value, lease = text(event["key"]), event.get("value"), lease_of(event)
+    agent = known.get(lease, _Agent(event["node"]))._replace(written_ms=event["time_ms"])
+    if key.startswith(SERVICES):
+        # This is the only sign of a service's failed check from an agent of raftd 0.4 or earlier.
+        move = services.decode(services.Move(), text(value))
+        if not move.node and move.reason.startswith(_FAILED_CHECK):
+            for lease, agent in known.items():
+                if agent.node == move.before:
+                    known[lease] = agent._replace(check=agents.CHECK_FAILS)
+    elif value is None:
         known.pop(lease, None)
     elif key.startswith(UNITS):
         known[lease] = agent._replace(status=Status.of(text(value)))
     else:
-        known[lease] = agent._replace(phase=agents.decode(text(value)).phase)
+        report = agents.decode(text(value))
+        if report.check != agent.check:  # later reports repeat the age that the first one had
+            age_ms = report.last_pass_ms if report.check == agents.CHECK_FAILS else 0
+            agent = agent._replace(passed_ms=event["time_ms"] - age_ms if age_ms > 0 else None)
+        known[lease] = agent._replace(phase=report.phase, check=report.check)
+
+
+def _with_check(outage: Outage, holder: _Agent | None) -> Outage:
+    """If the holder's check fails, count from its last passing probe, or from an unknown time."""
+    if holder is None or not holder.fails_check:
+        return outage
+    if holder.passed_ms is None:
+        return outage if outage.code else outage._replace(code=CHECK, earliest_ms=None)
+    start_ms = min(outage.start_ms, holder.passed_ms)
+    return outage._replace(code=CHECK, start_ms=start_ms, earliest_ms=start_ms)
+
+
+def _not_before(outage: Outage, time_ms: int) -> Outage:
+    """Limit an estimated start to a time at which the set is known to have been in service."""
+    earliest_ms = None if outage.earliest_ms is None else max(outage.earliest_ms, time_ms)
+    return outage._replace(start_ms=max(outage.start_ms, time_ms), earliest_ms=earliest_ms)
 
 
 def _was_steady(before: _Agent, after: _Agent) -> bool:
@@ -157,11 +211,13 @@ def _is_unobserved(known: dict[str, _Agent]) -> bool:
 
 
 def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
-    """Estimate the start of an outage whose first sign is the expiry of the holder's lease.
+    """Estimate the start of an outage whose first sign is the end of the holder's lease.
 
     The holder stopped at most one TTL and one grace period earlier. Only a leader can expire a
-    lease, so any time without a leader is added. No set outlasts its lease without a majority."""
-    start_ms, end_ms = outage.start_ms, outage.start_ms
+    lease, so any time without a leader is added. No set outlasts its lease without a majority.
+    A holder whose lease is known to have expired had been silent for about one TTL, or longer."""
+    end_ms, is_silent = outage.start_ms, outage.code == SILENT
+    start_ms = end_ms - ttl_ms if is_silent else end_ms
     earliest_ms = end_ms - round(ttl_ms * _CLOCK_FACTOR) - _LATE_MS
     restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
 
@@ -178,6 +234,9 @@ def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
             earliest_ms = min(earliest_ms, lost_ms - round(lease_ms * _CLOCK_FACTOR) - _LATE_MS)
             if each.cause.code == "no-quorum" or outage.previous in each.cause.nodes:
                 start_ms = min(start_ms, lost_ms + lease_ms)
+            is_gone = each.cause.code in {"silent", "host-reset"}
+            if is_silent and is_gone and each.previous == outage.previous:
+                start_ms = min(start_ms, lost_ms)
     return outage._replace(start_ms=start_ms, earliest_ms=earliest_ms)
 
 

@@ -8,17 +8,26 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftctl.diagnosis.explain import leaders, moves, outages, records
+from raftctl.diagnosis.explain.failures import failures
 from raftctl.diagnosis.explain.resets import Reset, resets
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import moment
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
-from raftd.workloads.services import UNRECORDED
+from raftd.workloads import agents
+from raftd.workloads.keys import AGENTS, report_of
+from raftd.workloads.services import UNRECORDED, Candidate
 
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
+_SILENT = "it stopped responding, and its lease expired"
+_WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned"
+_UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
+_RECORDED_MS = 5000
+"""An agent may record a start this long after it has published that the set runs."""
 
 
 def explain_unit(session: Session, unit: str) -> dict[str, Any]:
@@ -30,25 +39,32 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         raise Failure(message, ExitCode.NOT_FOUND)
     move = known[-1] if known else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
-    failed = moves.failures(session, unit, move.since if move else 0)
+    failed, unclear = failures(session, unit, move.since if move else 0)
     evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
+    evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
     suspects, unknown = set(failed), None
     reset = resets(session, unit, move.since if move else 0)
     evidence += [f"{moment(each.time_ms)} on {each.node}: {_RESET}" for each in reset]
     suspects.update(each.node for each in reset)
     was_reset = move is not None and any(_has_caused(each, move) for each in reset)
+    cause = _RESET if was_reset else move and _cause(session, move)
     if move is not None and move.node and not (hosts and hosts[0].node == move.node):
         unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
+        if moves.has_expired(session, unit, move.node, move.revision):
+            unknown = _WHY_SILENT.format(move.node)
         suspects.add(move.node)
         evidence += _of_node(found, move.node, move.time_ms, 1 << 62)
     elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
         unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
+        if cause == _SILENT:
+            unknown = _WHY_SILENT.format(move.previous)
         suspects.add(move.previous)
         around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
         evidence += _of_node(found, move.previous, *around)
     elif move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
     journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
+    listed = _outages(session, unit, found)
     return {
         "unit": unit,
         "runs_on": runs_on,
@@ -56,20 +72,41 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "node": move and move.node,
         "previous": move and move.previous,
         "time_ms": move and move.time_ms,
-        "cause": _RESET if was_reset else move and move.reason,
+        "cause": cause,
         "down_ms": move and move.down_ms,
-        "outages": _outages(session, unit, found),
+        "outage": move and next((each for each in listed[::-1] if _includes(each, move)), None),
+        "outages": listed,
         "evidence": evidence,
         "unknown": unknown,
         "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
-        "hosts": [{"node": each.node, "state": each.state} for each in hosts],
+        "hosts": list(_hosts(session, unit, hosts)),
     }
+
+
+def _cause(session: Session, move: moves.Move) -> str:
+    is_silent = move.reason == UNRECORDED and moves.has_expired(
+        session, move.unit, move.previous or "", move.since, move.revision
+    )
+    return _SILENT if is_silent else move.reason
+
+
+def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict[str, Any]]:
+    prefix = f"{AGENTS}{unit}/"
+    reports = below(session, prefix, {"stale": True})
+    for each in hosts:
+        report = agents.decode(reports.get(report_of(unit, each.lease).removeprefix(prefix), ""))
+        yield {"node": each.node, "state": each.state, "check": report.check or None}
+
+
+def _includes(outage: dict[str, Any], move: moves.Move) -> bool:
+    is_over = outage["end_ms"] is not None and outage["end_ms"] + _RECORDED_MS < move.time_ms
+    return outage["start_ms"] <= move.time_ms and not is_over
 
 
 def _outages(session: Session, unit: str, found: records.Records) -> list[dict[str, Any]]:
     is_elected, now_ms = unit in survey.elected(session), time.time_ns() // 1_000_000
     return [
-        each.as_json(now_ms) | {"text": each.in_words(now_ms)}
+        each.as_json(now_ms) | {"text": each.in_words(now_ms), "length": each.length(now_ms)}
         for each in outages.outages(session, unit, found, is_elected=is_elected)
     ]
 

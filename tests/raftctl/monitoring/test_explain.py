@@ -9,7 +9,9 @@ import pytest
 
 from raftd.ha.cluster.encoding import from_wire, wire
 from raftd.workloads import agents
+from raftd.workloads.keys import place_of, report_of
 from raftd.workloads.services import UNRECORDED, Move, encode
+from raftd.workloads.status import Status
 
 KEY, LOCK = "raftd/services/web.service", "raftd/units/web.service"
 FIRST = (KEY, "a", encode(Move("a", "", "first start")))
@@ -22,7 +24,8 @@ def serve(daemon, *changes):
             "time_ms": n * 1000,
             "key": wire(key.encode()),
             "node": node,
-            "value": wire(value.encode()),
+            "value": value and wire(value.encode()),
+            "lease": 1,
         }
         for n, (key, node, value) in enumerate(changes, 1)
     ]
@@ -68,6 +71,70 @@ def test_host_that_recorded_nothing(daemon, raftctl, later):
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
     assert "recorded no reason" in found["unknown"]
     assert (found["evidence"], found["down_ms"]) == (["a does not answer"], None)
+
+
+def report(lease, node, **fields):
+    return report_of("web.service", lease), node, agents.encode(agents.Report(**fields))
+
+
+def place(lease, node, state):
+    return place_of("web.service", lease), node, state
+
+
+def failover(reason, *changes):
+    """Return a history in which a serves for 20 s, and b takes over 2 s after the last change."""
+    start = (KEY, "b", encode(Move("b", "a", reason)))
+    idle = [("other", "a", "x")] * 20
+    return FIRST, place(7, "a", "runs"), *idle, *changes, start, place(1, "b", "runs")
+
+
+@pytest.mark.parametrize("is_service", [False, True])
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_a_failed_check_counts_from_the_last_passing_probe(
+    daemon, raftctl, is_service, is_reported
+):
+    fields = {"check": agents.CHECK_FAILS, "last_pass_ms": 8000} if is_reported else {}
+    reason = "has failed (check: status 1)" if is_service else Status.AILING
+    changes = [
+        place(7, "a", Status.RUNS if is_service else Status.AILING),
+        report(7, "a", phase=agents.RUNNING, **fields),
+        report(7, "a", phase=agents.STOPPING, **fields),
+        (KEY, "a", encode(Move("", "a", reason))),
+    ]
+    serve(daemon, *failover(reason, *changes))
+    text = " ".join(raftctl("explain", "web").text.split())
+    length = "12 s" if is_reported else f"at least {3 if is_service else 5}.0 s"
+    assert f"Down for {length}" in text
+    assert f"for {length}: the check failed on a" in text
+
+
+@pytest.mark.parametrize(("deleter", "is_silent"), [("b", True), ("a", False), ("", False)])
+def test_only_an_expired_lease_shows_that_a_host_was_silent(daemon, raftctl, deleter, is_silent):
+    serve(daemon, *failover(UNRECORDED, place(7, deleter, None)))
+    found = json.loads(raftctl("explain", "web", "-o", "json").text)
+    assert ("stopped responding" in found["cause"]) == is_silent
+    assert ("a stopped responding" in found["outage"]["text"]) == is_silent
+    assert found["outage"]["duration_ms"] == 2000 + 15_000 * is_silent
+
+
+@pytest.mark.parametrize(
+    ("fields", "seen", "is_blamed"),
+    [
+        ({"check": "pending"}, "Hosts b: its check has no result yet", False),
+        ({"check": "fails", "check_failure": "status 7"}, "on b: its check fails (status 7)", True),
+        ({"check": "fails", "exclusive": True}, "Hosts b: its check fails", False),
+        ({}, "on b: no probe had passed", False),
+    ],
+)
+def test_a_standby_is_blamed_only_for_a_reported_failure(daemon, raftctl, fields, seen, is_blamed):
+    key, _, value = written = report(1, "b", **fields)
+    serve(daemon, place(1, "b", Status.UNFIT), written)
+    daemon.answers["Locks"]["claims"][0]["process"] = wire(Status.UNFIT.encode())
+    item = {"key": wire(key.encode()), "value": wire(value.encode())}
+    daemon.answers["Range"]["items"].append(item | {"created": 1, "modified": 1, "version": 1})
+    text = " ".join(raftctl("explain", "web").text.split())
+    assert seen in text
+    assert ("Next on b" in text) == ("Seen on b: its check fails" in text) == is_blamed
 
 
 @pytest.mark.parametrize("is_earlier", [False, True])

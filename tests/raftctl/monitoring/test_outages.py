@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from raftctl.diagnosis.explain import outages
+from raftctl.diagnosis.explain import failures, moves, outages
 from raftctl.diagnosis.explain.causes import Cause
 from raftctl.diagnosis.explain.leaders import LeaderChange
 from raftctl.diagnosis.explain.records import Records
@@ -20,7 +20,7 @@ from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
 from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import hold, resume, three
+from tests.raftd.ha.agent.test_election_care import CHECK, hold, resume, three
 from tests.raftd.ha.agent.test_election_faults import seeds
 
 __all__ = ["make_world", "three"]
@@ -32,21 +32,22 @@ SLOW_STOP_S = 3
 
 
 class Truth:
-    """Records when the unit is active on no host, by the clock of the log entries."""
+    """Records when the unit is active on no connected host, by the clock of the log entries."""
 
     def __init__(self, world):
         self.gaps = []
         self._world, check = world, world.check
-        self._clock = world.nodes.cluster["node3"].node.core.wall_clock
+        self.clock = world.nodes.cluster["node3"].node.core.wall_clock
         world.check = lambda: (check(), self._look())
 
     def _look(self):
-        is_up = any(each.state == "active" for each in self._world.machines.values())
+        machines, cut = self._world.machines.values(), self._world.nodes._cut
+        is_up = any(each.state == "active" and each.name not in cut for each in machines)
         is_open = bool(self.gaps) and self.gaps[-1][1] is None
         if is_up and is_open:
-            self.gaps[-1][1] = self._clock()
+            self.gaps[-1][1] = self.clock()
         elif not is_up and not is_open:
-            self.gaps.append([self._clock(), None])
+            self.gaps.append([self.clock(), None])
 
 
 def shown(world, monkeypatch):
@@ -60,9 +61,10 @@ def shown(world, monkeypatch):
         for each in world.do(partial(read, key)):
             value = None if each.value is None else wire(each.value)
             common = {"revision": each.revision, "time_ms": each.time_ms, "node": each.node}
-            yield common | {"key": wire(each.key), "value": value}
+            yield common | {"key": wire(each.key), "value": value, "lease": each.lease}
 
-    monkeypatch.setattr(outages, "history", history)
+    for module in (failures, moves, outages):
+        monkeypatch.setattr(module, "history", history)
     return outages.outages(None, UNIT, Records([]), is_elected=True)
 
 
@@ -131,13 +133,45 @@ def test_the_outages_are_those_that_happened(three, monkeypatch, seed):
         assert (end and pytest.approx(end, abs=SLACK_S)) == (outage.end_ms and outage.end_ms / 1000)
 
 
+@pytest.mark.parametrize("seed", seeds(4))
+def test_an_outage_begins_with_its_fault_and_no_standby_is_blamed(three, monkeypatch, seed):
+    chance = random.Random(seed)
+    check = CHECK._replace(standby=seed % 2 == 0, failures=chance.randint(2, 5))
+    world = three(check=check)
+    clock, harmed = Truth(world).clock, set()
+    for fault in chance.sample(["error", "hang", "power_off", "cut"], 4):
+        if world.running() != ["node1"]:
+            move_request(world, "node1")
+        world.run(chance.uniform(15, 20))
+        holder, began = world["node1"], clock()
+        assert world.running() == ["node1"]
+        if is_silent := fault in {"power_off", "cut"}:
+            getattr(holder, fault)()
+        else:
+            holder.check_status = 1 if fault == "error" else None
+            harmed.add(holder.name)
+        world.run(25)
+        outage = shown(world, monkeypatch)[-1]
+        assert (outage.previous, [outage.node]) == ("node1", world.running())
+        assert outage.code == (outages.SILENT if is_silent else outages.CHECK)
+        assert outage.earliest_ms / 1000 <= began + 0.1
+        assert outage.start_ms / 1000 == pytest.approx(began, abs=SLACK_S)
+        assert moves.has_expired(None, UNIT, "node1", 0) == is_silent
+        failed, unclear = failures.failures(None, UNIT, 0)
+        assert (set(failed), unclear) == (harmed, set())
+        holder.check_status = 0
+        holder.heal()
+        holder.elect()
+        world.run(15)
+
+
 def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raftctl):
     states = ("runs", "has failed (signal)", "waits", "runs", "is held, and stopped")
     serve(daemon, FIRST, *((f"{LOCK}/1", "a", each) for each in states))
     listed = [json.loads(line) for line in raftctl("events", "-o", "json").text.splitlines()]
     past, ongoing = (each["outage"] for each in listed if each["kind"] == "outage")
     times = {"earliest_ms": 3000, "start_ms": 3000, "end_ms": 5000, "duration_ms": 2000}
-    assert past == {"previous": "a", "node": "a", **times}
+    assert past == {"previous": "a", "node": "a", "code": None, **times}
     assert (ongoing["start_ms"], ongoing["end_ms"]) == (6000, None)
     recent = raftctl("events", "--since", "1h", columns=200).text
     assert "web.service was down from 1970-01-01T00:00:06Z (ongoing), for" in recent

@@ -1,0 +1,54 @@
+"""Finds the failures that a unit's hosts have reported, from the history of their agents' keys.
+
+A standby publishes "its check fails" in the queue even before its check has a result. Only its
+report shows whether the check has really failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from raftctl.diagnosis.explain.moves import SEARCHED, history, text
+from raftd.ha.cluster.session import Session
+from raftd.workloads import agents
+from raftd.workloads.keys import AGENTS, UNITS
+from raftd.workloads.status import Status
+
+
+class Failures(NamedTuple):
+    last: dict[str, str]
+    """The last failure of each node that has reported one."""
+    unclear: set[str]
+    """The other nodes whose check had not passed, if their agents do not report why."""
+
+
+def failures(session: Session, unit: str, since: int) -> Failures:
+    """Return what the hosts reported after the revision `since`. Raises Failure."""
+    reports: dict[str, agents.Report] = {}  # the last one with a failed check, or any with a check
+    for node, value in _writes(session, f"{AGENTS}{unit}/", since):
+        report = agents.decode(value)
+        if report.check and (node not in reports or reports[node].check != agents.CHECK_FAILS):
+            reports[node] = report
+    last: dict[str, str] = {}
+    unclear = set()
+    for node, state in _writes(session, f"{UNITS}{unit}/", since):
+        status, report = Status.of(state), reports.get(node, agents.Report())
+        if status is Status.UNFIT and (report.check != agents.CHECK_FAILS or report.exclusive):
+            if not report.check:
+                unclear.add(node)
+        elif status in {Status.UNFIT, Status.AILING} and report.check_failure:
+            last.setdefault(node, f"{state} ({report.check_failure})")
+        elif status.has_failed:
+            last.setdefault(node, state)
+    return Failures(last, unclear - last.keys())
+
+
+def _writes(session: Session, prefix: str, since: int) -> Iterator[tuple[str, str]]:
+    """Yield the node and the value of each write after the revision `since`, newest first."""
+    for event in islice(history(session, prefix, prefix=True), SEARCHED):
+        if event["revision"] <= since:
+            break
+        if value := text(event.get("value")):
+            yield event["node"], value
