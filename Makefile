@@ -43,7 +43,7 @@ help:
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
-	@echo '             MINUTES=, SUITE=trixie'
+	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.4.0)'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
 	@echo 'make test-disks   replicated disks with DRBD in QEMU (as root); SUITE=trixie, ONLY=, FAULTS=,'
 	@echo '             SEED=, MINUTES='
@@ -169,7 +169,7 @@ test-system: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/hosts/package
 
 test-chaos: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos \
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos $(if $(MIXED),--mixed) \
 		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
 
 test-fence: deb $(VENV)/dev.stamp

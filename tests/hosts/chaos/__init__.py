@@ -11,5 +11,6 @@ block        a program for the hosts that hangs file systems and fills sockets
 watchdog     a stand-in device that cuts a host's power
 properties   what must hold, given what was done
 failover     the properties that only a real failover can check
+explanations one fault at a time, and what `raftctl explain` must report about it
 lab          the hosts, with the observer and the properties at work
 """

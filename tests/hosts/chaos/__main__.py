@@ -3,6 +3,7 @@
     RAFTD_PACKAGE=dist/raftd_….deb python -m tests.hosts.chaos --minutes 10
 
 The seed chooses the actions and their pauses. Which host holds a set also depends on timing.
+With an odd seed, the sets also use notify, check.required = false and check.successes.
 The status is 1 if a property of tests/hosts/chaos/properties.py does not hold.
 """
 
@@ -18,23 +19,26 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import ExitStack
 from operator import methodcaller
 from pathlib import Path
 
+from tests.compatibility.upgrade import history
 from tests.hosts.chaos import memory, shapes
 from tests.hosts.chaos.actions import ACTIONS, troubles
+from tests.hosts.chaos.explanations import FAULTS, check_explanation
 from tests.hosts.chaos.failover import check_healing
 from tests.hosts.chaos.lab import Lab
 from tests.hosts.chaos.properties import Violation
 from tests.hosts.chaos.rounds import SHORTEST_ROUND_S, play
 from tests.hosts.chaos.schedule import rounds
-from tests.hosts.package import debian
+from tests.hosts.package import debian, earlier
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.long_run import say
 from tests.hosts.package.machine import Failed
 
 JOURNALS = Path("build/chaos")
+EARLIER_HOST = "node3"
 
 
 def parse() -> argparse.Namespace:
@@ -47,12 +51,22 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=10, help="no round begins later (10)")
     parser.add_argument("--suite", choices=debian.SUITES, default=debian.SUITES[0])
     parser.add_argument("--round", type=int, default=1, help="skip the rounds before this one")
+    mixed = f"run raftd 0.4.0 on {EARLIER_HOST}, and test only what that release supports"
+    parser.add_argument("--mixed", action="store_true", help=mixed)
     for name, known in (("shapes", shapes.SHAPES), ("actions", ACTIONS)):
         listed = f"only some of: {', '.join(known)}"
         parser.add_argument(
             f"--{name}", nargs="+", choices=known, default=[*known], metavar="NAME", help=listed
         )
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.mixed:
+        options.actions = [each for each in options.actions if each not in troubles.TROUBLES]
+        options.shapes = [name for name in options.shapes if name != "vip"]
+        if not (options.actions and options.shapes):
+            parser.error("--mixed supports neither the troubles nor the shape vip")
+        if reason := history.why_missing(history.FIFTH):
+            parser.error(reason)
+    return options
 
 
 def needs_disks(options: argparse.Namespace) -> bool:
@@ -102,11 +116,14 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
             count += len(names)
             if (minutes := (time.monotonic() - start) / 60) >= options.minutes:
                 break
+            if number % 2 and not options.mixed:
+                fault = FAULTS[(options.seed + number // 2) % len(FAULTS)]
+                check_explanation(lab, random.Random(f"explain {options.seed} {number}"), fault)
     return (
         f"{count} actions in {minutes:.1f} minutes; the slowest recovery took"
         f" {lab.longest_recovery_s:.0f} s; the status was checked {lab.outages_reported} times"
         f" during outages; {lab.resets} resets by the watchdog; {lab.takeovers} takeovers by the"
-        f" NEXT host; {lab.healings} takeovers by a broken standby"
+        f" NEXT host; {lab.healings} takeovers by a broken standby; {lab.explained} explanations"
     )
 
 
@@ -122,7 +139,36 @@ def report(lab: Lab, options: argparse.Namespace, error: Exception) -> None:
     for node, host in lab.hosts.items():
         (directory / f"{node}.journal").write_text(host.whole_journal())
     print(f"\nThe steps:\n{steps}\n\nVIOLATION: {error}\nThe journals are in {directory}.")
-    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}")
+    mixed = " MIXED=1" if options.mixed else ""
+    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}{mixed}")
+
+
+def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:
+    """Install the package and the sets, and boot the hosts. Closing the stack removes them."""
+    shared = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+
+    def install(package: Path | str, name: str) -> Path:
+        copy = Path(shutil.copy(package, shared / name))
+        return stack.enter_context(debian.installed(shapes.system(options.suite), copy))
+
+    tree = install(os.environ[debian.PACKAGE], "raftd.deb")
+    chosen = [shapes.SHAPES[name] for name in options.shapes]
+    if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
+        say("this package has no fencing")
+        chosen = [each for each in chosen if not each.is_fenced]
+    if options.seed % 2 and not options.mixed:
+        chosen = [shapes.with_options(each) for each in chosen]
+    shapes.install(tree, chosen)
+    trees = stack.enter_context(memory.disks(tree)) if needs_disks(options) else {}
+    if options.mixed:
+        trees[EARLIER_HOST] = install(earlier.package_of(history.FIFTH), "earlier.deb")
+        shapes.install(trees[EARLIER_HOST], chosen)
+    lab = Lab(stack.enter_context(Hosts.boot(tree, shared, shared, trees)), chosen)
+    if options.mixed:
+        lab.packages[EARLIER_HOST] = "/shared/earlier.deb"
+        lab.tolerated.add("versions-mixed")
+        lab.note(f"{EARLIER_HOST} runs the package of commit {history.FIFTH}")
+    return lab
 
 
 def main() -> int | str:
@@ -137,23 +183,13 @@ def main() -> int | str:
             options.actions.remove(action)
     if not options.actions:
         return "none of the actions can run on this machine"
-    with tempfile.TemporaryDirectory() as name:
-        shared = Path(name)
-        package = Path(shutil.copy(os.environ[debian.PACKAGE], shared / "raftd.deb"))
-        with debian.installed(shapes.system(options.suite), package) as tree:
-            chosen = [shapes.SHAPES[name] for name in options.shapes]
-            if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
-                say("this package has no fencing")
-                chosen = [each for each in chosen if not each.is_fenced]
-            shapes.install(tree, chosen)
-            system = memory.disks(tree) if needs_disks(options) else nullcontext({})
-            with system as disks, Hosts.boot(tree, shared, shared, disks) as hosts:
-                lab = Lab(hosts, chosen)
-                try:
-                    say(f"seed {options.seed}: no violation; {run(lab, options)}")
-                except (Violation, Failed) as error:
-                    report(lab, options, error)
-                    return 1
+    with ExitStack() as stack:
+        lab = boot(options, stack)
+        try:
+            say(f"seed {options.seed}: no violation; {run(lab, options)}")
+        except (Violation, Failed) as error:
+            report(lab, options, error)
+            return 1
     return 0
 
 

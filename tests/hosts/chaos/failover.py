@@ -36,7 +36,7 @@ def check_next_takes_over(lab: Lab, pick: Callable[[Sequence[Shape]], Shape]) ->
     listed = ", ".join(f"{shape.name} to {node}" for shape, node in expected.items())
     lab.step(f"{victim}: power cut, to test the status OK ({listed})")
     lab.cut_power(victim)
-    found = _wait_for_servers(lab, list(expected), set(lab.hosts) - {victim}, RECOVERY_S)
+    found = wait_for_servers(lab, list(expected), set(lab.hosts) - {victim}, RECOVERY_S)
     for shape, node in expected.items():
         if found.get(shape) != node:
             raise Violation(
@@ -95,7 +95,7 @@ def _check_broken_standbys(lab: Lab, shape: Shape, broken: set[str]) -> str:
     lab.situation.unfit |= everywhere  # HEALING_S applies instead of RECOVERY_S
     for node in others:
         lab.type(node, f"systemctl stop {unit}")
-    found = _wait_for_servers(lab, [shape], broken, HEALING_S)
+    found = wait_for_servers(lab, [shape], broken, HEALING_S)
     if shape not in found:
         raise Violation(
             f"{shape.unit} has not failed over to {names} in {HEALING_S} s,"
@@ -111,7 +111,7 @@ def _check_broken_standbys(lab: Lab, shape: Shape, broken: set[str]) -> str:
     return found[shape]
 
 
-def _wait_for_servers(
+def wait_for_servers(
     lab: Lab, shapes: Sequence[Shape], among: Collection[str], limit_s: float
 ) -> dict[Shape, str]:
     """Return the first host that answers clients, for each set that gets one within the limit."""

@@ -29,9 +29,10 @@ STATUS_S = 3.0
 """The pause between two calls of `raftctl status`, which cost much more than a look."""
 CONFIRM_S = 3.0
 """A set that has started just before an OK gets this long to answer the client's next question."""
-LINGERING = {"elections-frequent", "disk-slow", "restart-pending"}
+LINGERING = {"elections-frequent", "disk-slow", "restart-pending", "service-flapping"}
 """The first two last for minutes after their cause, which may be a stall of the real machine. The
-third lasts after a library update, until an address moves or the fence keeper is restarted."""
+third lasts after a library update, until an address moves or the fence keeper is restarted.
+The fourth lasts for up to five minutes after checks have moved a set three times."""
 
 
 class Lab:
@@ -55,6 +56,12 @@ class Lab:
         """How many sets went to their NEXT host, after a status of OK."""
         self.healings = 0
         """How many broken standbys took over."""
+        self.explained = 0
+        """How many explanations were compared with their faults."""
+        self.packages = dict.fromkeys(hosts, "/shared/raftd.deb")
+        """The package that each host has installed."""
+        self.tolerated = set(LINGERING)
+        """The codes of the findings with which a status still counts as OK."""
         self._watchdogs = {node: Watchdog(host) for node, host in hosts.items()}
         self._power = threading.RLock()
         self._reset_allowed = dict.fromkeys(hosts, -math.inf)
@@ -279,5 +286,5 @@ class Lab:
         if check.returncode == 1:
             with suppress(ValueError, KeyError):
                 status = json.loads(host.run("raftctl", "status", "-ojson", check=False).stdout)
-                return [each for each in status["findings"] if each["code"] not in LINGERING]
+                return [each for each in status["findings"] if each["code"] not in self.tolerated]
         return [{"code": "no-status", "cause": check.stdout + check.stderr}]

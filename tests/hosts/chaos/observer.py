@@ -26,6 +26,9 @@ class Observer:
         self.parts: dict[str, Parts] = {each.name: {} for each in shapes}
         self.answered = {each.name: 0.0 for each in shapes}
         """When the last question that got an answer was asked. 0 before the first start."""
+        self.gaps: dict[str, list[tuple[float, float]]] = {each.name: [] for each in shapes}
+        """The times of the answers before and after each series of unanswered questions."""
+        self._unanswered: set[str] = set()
 
     def look(self) -> None:
         """Two hosts are listed for a set only if they had their parts at the same moment."""
@@ -58,6 +61,15 @@ class Observer:
 
     def ask(self, shape: Shape) -> None:
         """Be a client of the set once. The thread must be in the hosts' network."""
+        before = self.answered[shape.name]
+        self._ask(shape)
+        if self.answered[shape.name] == before:
+            self._unanswered.add(shape.name)
+        elif shape.name in self._unanswered:
+            self._unanswered.remove(shape.name)
+            self.gaps[shape.name].append((before, time.monotonic()))
+
+    def _ask(self, shape: Shape) -> None:
         asked = time.monotonic()
         if not shape.port:
             if _hears_tick():

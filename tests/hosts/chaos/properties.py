@@ -16,6 +16,8 @@
 7. needrestart and `systemctl enable` move no set. An enabled set is reported within NOTICE_S.
 8. Stable: during a trouble (actions/troubles.py) without a partition, an address neither moves nor
    disappears, unless its check fails. Only memory pressure gives a check a reason to fail.
+9. Truthful: after a single fault, `raftctl explain` reports the host and the cause of that fault,
+   and the outage that the client saw (explanations.py).
 
 For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """

@@ -14,6 +14,8 @@ from tests.hosts.package.hosts import CLIENT
 _PACKAGES = ("mariadb-server", "iproute2", "needrestart", "docker.io", "busybox-static")
 UNITS = "/etc/systemd/system"
 BLOCK = "/usr/local/sbin/block"
+NOTIFIED = "/run/notified"
+"""The `notify` command of each set appends a line to this file."""
 TICK_PORT = 9000
 WATCHDOG = "standin"
 KEEPER = f"raftd-fence@{WATCHDOG}"
@@ -236,6 +238,15 @@ _ALL = (
     _VIP,
 )
 SHAPES = {each.name: each for each in _ALL}
+
+
+def with_options(shape: Shape) -> Shape:
+    """Add the optional settings, which raftd 0.4 does not know."""
+    settings = f"notify = 'echo $RAFTD_EVENT $RAFTD_UNIT $RAFTD_NODE >>{NOTIFIED}'\n"
+    settings += shape.settings
+    if shape.has_check and shape.only_addresses_move:
+        settings += "required = false\nsuccesses = 2\n"
+    return shape._replace(settings=settings)
 
 
 def system(suite: str) -> Path:

@@ -50,7 +50,8 @@ def reinstall_service(this: Round) -> None:
 
 @action
 def reinstall_raftd(this: Round) -> None:
-    this.lab.type(this.intact_host(), "dpkg -i /shared/raftd.deb")
+    node = this.intact_host()
+    this.lab.type(node, f"dpkg -i {this.lab.packages[node]}")
 
 
 @action
