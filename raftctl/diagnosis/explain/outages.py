@@ -8,6 +8,7 @@ so they work without a quorum.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import groupby, islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -20,6 +21,7 @@ from raftd.ha.base.formats import duration, moment
 from raftd.ha.cluster.session import Session
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
+from raftd.quantities import duration_s
 from raftd.workloads import agents, services
 from raftd.workloads.keys import AGENTS, SERVICES, UNITS
 from raftd.workloads.status import Status
@@ -112,6 +114,8 @@ class _Agent(NamedTuple):
     """When the last passing probe began, if the check fails and the agent has reported the time."""
     written_ms: int = 0
     """When the agent last wrote one of its keys."""
+    ttl_ms: int = 0
+    """The TTL in the agent's report, or 0."""
 
     @property
     def fails_check(self) -> bool:
@@ -154,8 +158,9 @@ def _replay(events: Iterable[Event], ttl_ms: int, records: Records) -> Iterator[
                 current = Outage(node, time_ms, None if is_unobserved else time_ms)
             else:
                 code = SILENT if is_expiry(changes[0], node) else None
-                current = _bounded(Outage(node, time_ms, None, code=code), ttl_ms, records)
-                current = _not_before(current, before[holder].written_ms)
+                last, current = before[holder], Outage(node, time_ms, None, code=code)
+                current = _bounded(current, last.ttl_ms or ttl_ms, records)
+                current = _not_before(current, last.written_ms)
         current = current and _not_before(_with_check(current, known.get(holder)), since_ms)
     if current is not None:
         yield current
@@ -180,6 +185,8 @@ def _apply(event: Event, known: dict[str, _Agent]) -> None:
         if report.check != agent.check:  # later reports repeat the age that the first one had
             age_ms = report.last_pass_ms if report.check == agents.CHECK_FAILS else 0
             agent = agent._replace(passed_ms=event["time_ms"] - age_ms if age_ms > 0 else None)
+        with suppress(KeyError, ValueError):
+            agent = agent._replace(ttl_ms=round(duration_s(report.values["ttl"]) * 1000))
         known[lease] = agent._replace(phase=report.phase, check=report.check)
 
 
@@ -241,7 +248,7 @@ def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
 
 
 def _ttl_ms(unit: str) -> int:
-    """Return the TTL that the unit's set has on this host, because the history records no TTLs."""
+    """Return the TTL that the unit's set has on this host, for agents that report no TTL."""
     try:
         chosen = settings.load(unit)
     except Failure:

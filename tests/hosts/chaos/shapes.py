@@ -243,7 +243,7 @@ SHAPES = {each.name: each for each in _ALL}
 def with_options(shape: Shape) -> Shape:
     """Add the optional settings, which raftd 0.4 does not know."""
     settings = f"notify = 'echo $RAFTD_EVENT $RAFTD_UNIT $RAFTD_NODE >>{NOTIFIED}'\n"
-    settings += shape.settings
+    settings += f"notify_timeout = 120\n{shape.settings}"  # longer than a trouble
     if shape.has_check and shape.only_addresses_move:
         settings += "required = false\nsuccesses = 2\n"
     return shape._replace(settings=settings)

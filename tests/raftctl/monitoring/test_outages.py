@@ -14,6 +14,7 @@ from raftctl.diagnosis.explain.causes import Cause
 from raftctl.diagnosis.explain.leaders import LeaderChange
 from raftctl.diagnosis.explain.records import Records
 from raftd.errors import CallFailed
+from raftd.ha.base.margins import Margins
 from raftd.ha.cluster.encoding import wire
 from raftd.workloads.keys import UNITS
 from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
@@ -37,7 +38,7 @@ class Truth:
     def __init__(self, world):
         self.gaps = []
         self._world, check = world, world.check
-        self.clock = world.nodes.cluster["node3"].node.core.wall_clock
+        self._clock = world.nodes.cluster["node3"].node.core.wall_clock
         world.check = lambda: (check(), self._look())
 
     def _look(self):
@@ -45,9 +46,9 @@ class Truth:
         is_up = any(each.state == "active" and each.name not in cut for each in machines)
         is_open = bool(self.gaps) and self.gaps[-1][1] is None
         if is_up and is_open:
-            self.gaps[-1][1] = self.clock()
+            self.gaps[-1][1] = self._clock()
         elif not is_up and not is_open:
-            self.gaps.append([self.clock(), None])
+            self.gaps.append([self._clock(), None])
 
 
 def shown(world, monkeypatch):
@@ -137,13 +138,17 @@ def test_the_outages_are_those_that_happened(three, monkeypatch, seed):
 def test_an_outage_begins_with_its_fault_and_no_standby_is_blamed(three, monkeypatch, seed):
     chance = random.Random(seed)
     check = CHECK._replace(standby=seed % 2 == 0, failures=chance.randint(2, 5))
-    world = three(check=check)
-    clock, harmed = Truth(world).clock, set()
+    world = three(Margins(chance.choice((8, 15))), check)
+    harmed = set()
+
+    async def clock():
+        return world.nodes.cluster["node3"].node.core.wall_clock()
+
     for fault in chance.sample(["error", "hang", "power_off", "cut"], 4):
         if world.running() != ["node1"]:
             move_request(world, "node1")
         world.run(chance.uniform(15, 20))
-        holder, began = world["node1"], clock()
+        holder, began = world["node1"], world.do(clock)
         assert world.running() == ["node1"]
         if is_silent := fault in {"power_off", "cut"}:
             getattr(holder, fault)()
