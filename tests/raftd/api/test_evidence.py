@@ -124,6 +124,9 @@ CASES = [
         "02:00 also has",
     ),
     ({}, {"settings": "is not in use"}, Status.WAITS, "service-setup", "on n2: is not in use"),
+    ({}, {"warnings": ("pgrep",)}, Status.WAITS, "service-setup", "on n2: pgrep"),
+    ({}, {"check": "pending"}, Status.UNFIT, "service-no-standby", "has no result yet"),
+    ({"failed_jobs": ("a.service",)}, {}, Status.WAITS, "side-job-failed", "-u a.service"),
     (MASKED, {}, Status.WAITS, "service-setup", "a restart would fail"),
     (
         {},

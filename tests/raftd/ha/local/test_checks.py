@@ -158,7 +158,14 @@ def probe():
 @pytest.mark.system
 def test_a_command_passes_with_status_0(probe):
     assert probe("command", "true") == ""
-    assert probe("command", "exit 3") == "status 3"
+    assert probe("command", "echo no response; exit 3") == "status 3"
+    assert probe.journal == ["health check failed: status 3: no response"]
+
+
+@pytest.mark.system
+def test_a_command_has_a_home_and_is_not_on_the_command_line_of_its_shell(probe, monkeypatch):
+    monkeypatch.delenv("HOME", raising=False)
+    assert probe("command", 'test -n "$HOME" && ! grep -q marker /proc/$$/cmdline') == ""
 
 
 @pytest.mark.system

@@ -1,0 +1,85 @@
+"""Valid settings that weaken a check, and settings that differ between hosts."""
+
+import tomllib
+
+import pytest
+
+from raftd.ha.local import settings, settings_review
+from raftd.ha.local.settings import CheckSettings
+from raftd.ha.systemd.unit import Unit
+from raftd.workloads.agents import Report, differences
+from tests.raftd.ha.local.test_checks import TEN
+
+TCP = "[check]\ntcp = 80\n"
+CHANGES = [
+    *("ttl = 9", "stop_time = 3", "fence = true", "max_crashes = 1", "crash_window = 9"),
+    *("notify_timeout = 1", "check.interval = 9", "check.timeout = 9", "check.failures = 9"),
+    *("check.successes = 9", "check.grace = 9", "check.standby = false", "check.verify = false"),
+    *("check.exclusive = true", "check.required = false"),
+]
+
+
+def report(text):
+    chosen = settings.from_table(tomllib.loads(text))
+    return Report(in_effect=settings_review.in_effect(chosen, [TEN]))
+
+
+def test_every_setting_is_compared_except_the_targets():
+    base = 'notify = "secret"\ncheck.http = "https://secret/"\n'
+    names = {each.split()[0].removeprefix("check.") for each in CHANGES}
+    assert {*settings.NAMES, *settings.CHECK_NAMES} - names == {"notify", "command", "tcp", "http"}
+    assert [each for each in CHANGES if not differences(report(base), report(base + each))] == []
+    assert report(base) == report(base.replace("secret", "other"))
+    assert differences(report(TCP), report("")) == ["has check = none instead of tcp"]
+    assert report(TCP) == report(f'ttl = "2400ms"\n{TCP}interval = 2\nstandby = true')
+    assert differences(report(TCP), Report()) == differences(Report(), report(TCP)) == []
+
+
+def test_a_check_cannot_be_both_optional_and_exclusive():
+    with pytest.raises(ValueError, match="remove one of them"):
+        report(f"{TCP}required = false\nexclusive = true")
+
+
+def test_files_without_effect_are_found(tmp_path, monkeypatch):
+    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
+    for name in ("a.toml", "a.toml~", ".#a.toml", "a.sh", "b.toml", "b.service.toml", "c.conf"):
+        (tmp_path / name).touch()
+    (tmp_path / "d.toml").symlink_to("gone")
+    assert settings_review.unused_files(["a.service", "b.service"]) == ("d.toml",)
+    assert [each for each in "abcde" if settings_review.ignored_file(f"{each}.service")] == [*"bcd"]
+
+
+@pytest.mark.parametrize(
+    ("names", "more", "warns"),
+    [
+        ([TEN], {}, False),
+        ([TEN, "job.service"], {}, True),
+        ([TEN, "app.service"], {}, True),
+        ([TEN, "job.service"], {"standby": False}, False),
+        (["lb.target", TEN, "job.service"], {}, True),
+        (["lb.target", TEN, "app.service"], {}, False),
+        (["lb.target", TEN, "app.service"], {"required": False}, True),
+        (["job.service", TEN], {}, False),
+    ],
+)
+def test_an_address_whose_standbys_are_no_longer_checked(names, more, warns):
+    units = {name: Unit(is_oneshot=name == "job.service") for name in names}
+    check = CheckSettings("tcp", "localhost:80", **more)
+    assert bool(settings_review.skipped_standbys(check, names[0], units)) == warns
+
+
+def test_pgrep_must_not_find_raftd_or_its_own_parent():
+    def warns(command):
+        return settings_review.false_match(CheckSettings("command", command), ["nginx.service"], "")
+
+    wrong = [
+        *("pgrep -f nginx", "/usr/bin/pgrep --full '[n]ginx' >/dev/null 2>&1", "pgrep -fi NGINX"),
+        *("true&&pgrep -u root -f python3", 'test "$(pgrep -fc nginx)" -gt 0'),
+        *("timeout 1 pgrep -f haproxy", "bash -c 'pgrep -f haproxy; exit'", "pgrep nginx -f"),
+    ]
+    right = [
+        *("pgrep nginx", "pgrep -f /usr/sbin/nginx", "pgrep -fx nginx", "pgrep -u www -f nginx"),
+        *("if pgrep -f 'nginx: master'; then :; fi", "pgrep -f '('", "pgrep -f '(.*)*!'"),
+        *("pgrep -f '", "LANG=C pgrep -f haproxy", '[ -n "$(pgrep -f haproxy)" ]'),
+    ]
+    assert list(filter(warns, wrong + right)) == wrong
