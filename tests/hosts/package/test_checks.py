@@ -71,3 +71,16 @@ def test_an_agent_that_dies_during_a_slow_validation_is_replaced_in_time(host):
     host.sh(f"kill -9 {pid}")
     host.until(f"journalctl -u {ELECT} | grep -c 'running here' | grep 2")
     assert host.show("app", "InvocationID") == invocation
+
+
+@pytest.mark.long
+def test_reset_failed_ends_the_report_of_flapping(host):
+    passes_once = "test ! -e /run/sick || mkdir /run/$(systemctl show -P InvocationID app)"
+    start(host, f'[check]\ncommand = "{passes_once}"\ninterval = 0.2')
+    host.sh("touch /run/sick")
+    host.until("raftctl doctor | grep flapping")
+    host.sh("rm /run/sick")
+    host.until(f"raftctl units | grep {RUNS}")
+    assert [*findings(host)] == [("service-flapping", "app.service")]
+    assert "node1" in host.sh("raftctl units reset-failed app")
+    host.until("raftctl status --check")

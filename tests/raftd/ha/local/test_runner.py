@@ -122,3 +122,19 @@ def test_a_failed_query_is_not_a_service_without_programs(monkeypatch):
     monkeypatch.setattr(start_blockers, "Systemctl", lambda _: failing)
     blockers.check_files(nothing)
     assert blockers.in_files == ("/bin/gone is missing",)
+
+
+@pytest.mark.parametrize("is_oneshot", [False, True])
+@pytest.mark.parametrize("starts", [False, True])
+def test_only_a_one_shot_side_job_may_fail(monkeypatch, is_oneshot, starts):
+    job = "job.service"
+    facts = [f"{APP} is active", f"{job} part_of {APP}", *[f"{APP} pulls {job}"] * starts]
+    systemd = Systemd(facts + [f"{job} is oneshot"] * is_oneshot)
+    running, _ = find_set(monkeypatch, systemd)
+    running._files.invocation = str
+    running.watch(nothing, asks=True)
+    systemd.facts.add(f"{job} has failed")
+    running.watch(nothing, asks=True)
+    may_fail = is_oneshot and not starts
+    assert (running.failure(was_up=True) is None) == may_fail
+    assert running.failed_jobs == (job,) * may_fail

@@ -35,6 +35,7 @@ def graph(*facts):
             fields[kind] = tuple(b for a, verb, b in rows if (a, verb) == (name, kind))
             fields[reverse] = tuple(a for a, verb, b in rows if (verb, b) == (kind, name))
         del fields[""]
+        fields["is_oneshot"] = f"{name} is oneshot" in facts
         state = "active" if f"{name} is active" in facts else "inactive"
         is_enabled = f"{name} is enabled" in facts
         return Unit(state, id=name, load="loaded", path="/etc/x", is_enabled=is_enabled, **fields)
