@@ -16,6 +16,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.local.settings import are_addresses
+from raftd.ha.local.settings_review import false_match
 from raftd.ha.provision import adding, conflicts, own_files, request
 from raftd.ha.provision.plan import Plan, agent_unit, make
 from raftd.ha.systemd.unit import ip_of
@@ -67,7 +68,11 @@ raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
     metavar="TIME",
     help="Set the TTL, which determines the failover time (default: 15s, or 2.4s for addresses).",
 )
-@click.option("--force", is_flag=True, help="Do not probe whether another device uses an address.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Skip the probe for another device with the address, and accept a failing check.",
+)
 @click.option("--dry-run", is_flag=True, help="Validate and show the changes, but make none.")
 @pass_session
 def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) -> None:
@@ -96,10 +101,15 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
         plan, node = make(asked, graph), status["node"]
         if plan.changes:
             conflicts.check(session, status, plan, probes=not force)
+        is_standby = bool(queue) and queue[0].node != node
+        failure = adding.try_check(plan)
+        if failure and not (force or is_standby):
+            adding.protect_running_set(plan, failure)
         if applies := plan.changes and not dry_run:
-            adding.apply(plan, graph, is_standby=bool(queue) and queue[0].node != node)
+            adding.apply(plan, graph, is_standby=is_standby)
             queue = adding.settle(session, plan, node)
-    found = _result(plan, queue, adding.try_check(plan)) | {"dry_run": dry_run}
+            failure = adding.try_check(plan) if failure is None else failure
+    found = _result(plan, queue, failure) | {"dry_run": dry_run}
     found["warnings"] = [*_about_hosts(plan, queue, status), *_about_settings(plan, found)]
     if not plan.starts_agent and queue and not queue[0].status.is_held:
         held_ms = survey.leases(session).get(queue[0].lease, {}).get("ttl_ms")
@@ -156,6 +166,8 @@ def _facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     yield "Addresses", ", ".join(found["addresses"])
     if check := found["check"]:
         yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
+    elif plan.settings.check is not None:
+        yield "Check", "not tried, because only the agent's result would be meaningful"
     for index, each in enumerate(found["hosts"]):
         state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
@@ -172,6 +184,8 @@ def _about_hosts(
     unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
     if len({node, *(each.node for each in queue)} - unable) < 2:
         yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
+    if check and (warning := false_match(check, [plan.unit], node)):
+        yield f"{plan.unit}: {warning}"
     if status["failures_tolerated"] < 1:
         yield (
             f"the loss of one host would cost the cluster its quorum, and stop {plan.unit}:"

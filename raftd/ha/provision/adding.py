@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
@@ -149,6 +149,16 @@ def try_check(plan: Plan) -> str | None:
     if not status:
         return "" if status == 0 else f"no response in {seconds:g} s"
     return f"exit status {status}" if check.kind == "command" or not output else output.strip()
+
+
+def protect_running_set(plan: Plan, failure: str) -> None:
+    """Refuse a new check that fails if the agent would stop the set for it. It may be mistyped."""
+    is_new = plan.starts_agent or OwnFiles(plan.unit).settings in plan.writes
+    if is_new and plan.settings.check and not plan.settings.check.runs_on_standbys(plan.names):
+        refuse(
+            f"the check fails ({failure}), so raftd would stop {plan.unit}, which is running:"
+            " correct the check or the service, or use --force"
+        )
 
 
 def _is_up(plan: Plan, mentioned_in: str) -> bool:

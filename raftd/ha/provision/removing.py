@@ -66,6 +66,7 @@ class Removal:
         """The members that may have an agent although they are not in the queue."""
         taken = {m.name for members in self._files.other_sets().values() for m in members}
         self._members = [m.name for m in discover(graph, name, taken) if m.name not in taken]
+        self._needed_by_other_sets = graph.pulled(taken, ())
         self.deletes = list(self._own.found())
         self.kept = list(
             filter(self._own.is_foreign, (self._own.settings, self._own.drop_in(name)))
@@ -108,6 +109,8 @@ class Removal:
                 if not unit.is_enabled:
                     remedy += f", or remove the dependency of {' and '.join(unit.pulled_by)} on it"
                 yield f"{name} starts at boot, so {remedy}"
+            if name in self._needed_by_other_sets:
+                yield f"another set of this host starts {name}, so remove that set first"
             for path, starter in self._own.other_starters(name).items() if ip_of(name) else ():
                 # A package upgrade or a deployment tool may start any service.
                 if starter != self._name or self.is_service:

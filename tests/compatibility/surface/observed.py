@@ -55,7 +55,8 @@ units forget none
 DISKS = """
 units reset-failed app; units reset-failed app none; units reset-failed none; disks
 """
-"""`restart` and the commands that change a disk need root. The tests on booted hosts run them."""
+"""`restart`, `units add`, `units remove` and the commands that change a disk need root. The tests
+on booted hosts run them."""
 DISK = {
     "id": "1",
     "secret": "s",

@@ -11,6 +11,7 @@ import pytest
 from tests.hosts.package import debian
 from tests.hosts.package.elected import APP, install, turns, wait_for_work
 from tests.hosts.package.hosts import CLIENT, Hosts
+from tests.hosts.package.test_automation import ONLY_THE_FIRST_IS_SHORT
 
 UNITS = "/etc/systemd/system"
 ADDRESS = "raftd-address@192.0.2.10-24"
@@ -63,6 +64,7 @@ def owners(hosts, ip):
     return [node for node, host in hosts.items() if host.sh(f"ip address show to {ip}")]
 
 
+@pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
 def test_a_running_service_is_added_changed_and_removed(host):
     install(host)
     refused(host, "add app", 3)
@@ -74,6 +76,7 @@ def test_a_running_service_is_added_changed_and_removed(host):
         assert host.run("raftctl", "units", verb, "app", user="raftd", check=False).returncode == 7
     assert "Would disable  app.service" in host.sh("raftctl units add app --dry-run")
     assert files(host) == before
+    assert "would stop" in refused(host, "add app --check-tcp 9")
     assert units(host, "add app")["hosts"] == [{"node": "node1", "state": "runs"}]
     assert not units(host, "add app")["changed"]
     said = host.sh("raftctl units add app --ttl 9s --check-command ': s3cret'")
@@ -131,6 +134,7 @@ def test_a_used_address_is_refused_without_diverting_its_traffic(servers):
     servers.add_client()
     add = ("ip", "-n", servers.network, "address", "add", "2001:db8::99/64", "dev", "br0", "nodad")
     subprocess.run(add, check=True)
+    assert "02:00:00:00:01:00" in refused(first, "add 2001:db8::99/64/host0")  # without a source
     for number, host in enumerate(servers.values(), 1):
         host.sh(f"ip address add 2001:db8::{number}/64 dev host0 nodad")
     for ip, length in ((CLIENT, 24), ("2001:db8::99", 64)):
@@ -175,6 +179,12 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
     assert "maintenance mode" in refused(second, "remove app")
     assert "maintenance mode" in refused(first, "add app")
     second.sh("raftctl units resume app")
+    second.write(
+        f"{UNITS}/user.service", f"[Unit]\nWants=app.service\n{APP.replace('/app', '/user')}"
+    )
+    units(second, "add user")
+    assert "another set" in refused(second, "remove app")
+    units(second, "remove user")
     servers.cut("node3")
     refused(third, "remove app", 4)
     refused(third, "add app", 4)
@@ -182,7 +192,7 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
     second.until("raftctl units move app node2")
     wait_for_work(second)
     third.sh(f"rm {by_hand}")
-    third.until("raftctl status --check | grep lacks || raftctl units")
+    third.until("raftctl units")
     for host in (first, third, second):
         units(host, "remove app")
     assert (turns(servers), owners(servers, "192.0.2.10")) == (["node1", "node2"], [])
@@ -197,6 +207,7 @@ def test_wrappers_triggers_init_scripts_templates_and_linked_units(servers):
     running = " ".join((instance, *names, "app.socket", "app.timer"))
     wanted = "\n[Install]\nWantedBy=multi-user.target\n"
     for host in (first, second):
+        host.sh("cd /etc/postgresql/*/main; echo \"listen_addresses='192.0.2.10'\" >conf.d/ip.conf")
         host.write("/etc/init.d/old", SCRIPT)
         host.write(f"{UNITS}/app.socket", f"[Socket]\nListenStream=/run/app.sock{wanted}")
         host.write(f"{UNITS}/app.timer", f"[Timer]\nOnCalendar=daily{wanted}")
@@ -204,7 +215,6 @@ def test_wrappers_triggers_init_scripts_templates_and_linked_units(servers):
             host.write(path, APP)
         host.sh(
             "chmod +x /etc/init.d/old; update-rc.d old defaults;"
-            " pg_conftool set listen_addresses 192.0.2.10;"
             " systemctl enable app.socket app.timer worker@a-b /opt/linked.service;"
             f" systemctl start app.socket; systemctl start {running}"
         )
