@@ -21,7 +21,7 @@ from tests.hosts.package.pages import DOCS, follow, recipe
 
 pytestmark = pytest.mark.long
 
-PACKAGES = ("ansible-core", "python3-apt", "openssh-server", "rsync", "curl", "iproute2")
+PACKAGES = ("ansible-core", "python3-apt", "openssh-server", "rsync", "curl", "iproute2", "nginx")
 PUBLIC = "203.0.113.10"
 
 
@@ -87,6 +87,8 @@ def test_ansible_changes_nothing_the_second_time_and_logs_no_token(fresh_hosts):
     control.until("raftctl status --check | grep 'OK.*tolerates'")
     assert control.sh("raftctl members | grep -cE 'leader|follower'") == "3"
     assert "Join" in said
+    assert moves_from("none", control) == "node1"
+    assert "nginx" in hosts["node3"].sh("curl --silent --fail http://192.0.2.10/")
     for text in (said, control.sh("cat /root/log"), *(h.whole_journal() for h in hosts.values())):
         assert text and "raftd1_" not in text
     again = follow(recipe("Three hosts with Ansible"), hosts, variables)
