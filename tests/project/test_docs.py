@@ -164,7 +164,8 @@ def commands(page: Path) -> Iterator[tuple[click.Command, list[str]]]:
     lines = "".join(blocks(page, "console") + blocks(page, "sh")).splitlines()
     for text in lines + re.findall(r"`([^`\n]+)`", page.read_text()):
         if match := re.match(r"[$# ]*(raftd|raftctl) ([^|;#<>]+)", text):
-            words = match[2].partition(" -- ")[0].split()  # after that comes the user's own command
+            # The user's own command comes after --, or in quotes.
+            words = re.sub(r" -- .*|'.*?'", "", match[2]).split()
             yield {"raftd": raftd, "raftctl": raftctl}[match[1]], words
 
 
