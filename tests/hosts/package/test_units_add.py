@@ -179,12 +179,6 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
     assert "maintenance mode" in refused(second, "remove app")
     assert "maintenance mode" in refused(first, "add app")
     second.sh("raftctl units resume app")
-    second.write(
-        f"{UNITS}/user.service", f"[Unit]\nWants=app.service\n{APP.replace('/app', '/user')}"
-    )
-    units(second, "add user")
-    assert "another set" in refused(second, "remove app")
-    units(second, "remove user")
     servers.cut("node3")
     refused(third, "remove app", 4)
     refused(third, "add app", 4)
@@ -227,6 +221,10 @@ def test_wrappers_triggers_init_scripts_templates_and_linked_units(servers):
     assert first.sh(f"systemctl show -P InvocationID {running}") == started
     assert "active" not in second.sh(f"systemctl is-active {running} || true").split()
     first.until("raftctl status --check")
+    second.write(f"{UNITS}/user.service", f"[Unit]\nWants=linked.service\n{APP}")
+    units(second, "add user")
+    assert "another set" in refused(second, "remove linked")
+    units(second, "remove user")
     for name in names:
         first.sh(f"raftctl units move {name} node2; raftctl units remove {name}")
     assert set(second.sh(f"systemctl is-active {running}").split()) == {"active"}
