@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from raftd.ha.agent.eligibility import Eligibility
 from raftd.workloads import agents
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
@@ -128,9 +129,11 @@ def test_a_host_without_a_result_is_not_eligible(three, is_required):
     assert world.running() == ([] if is_required else ["node1"])
 
 
-def test_a_failing_check_is_better_than_a_host_that_cannot_start(three):
+@pytest.mark.parametrize("rest_s", [0, 60])
+def test_a_failing_check_is_better_than_a_host_that_cannot_start(three, rest_s):
     world = three(check=OPTIONAL)
     world["node2"].set_link(False)
+    world["node2"].agent.eligibility = Eligibility("has ended", rests_until=world.now + rest_s)
     world["node3"].check_status = 1
     world.run(6)
     world["node1"].stop_elect()
