@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from raftctl.commands.ha import units_prefer
+from raftctl.diagnosis import failback
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -47,9 +48,11 @@ def show(session: CommandSession, unit: str) -> None:
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
     found["holder_ttl_ms"] = None
     silence, preference = None, Preference()
+    hints: list[str] = []
     try:
         cluster = Survey(session)
         candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
+        hints += failback.hints(name, cluster)
         found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
         if candidates and not candidates[0].status.is_held:
@@ -73,6 +76,7 @@ def show(session: CommandSession, unit: str) -> None:
         printer.lines(
             ["", *(text.clean(f"{head:<11}{line}") for head, line in _facts(found, preference))]
         )
+        printer.lines(map(text.clean, hints))
     if (problem := refusal or silence) is not None:
         printer.flush()
         raise problem

@@ -28,6 +28,7 @@ from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.systemctl import Wait
 from raftd.ha.local.turns import RELOAD
 from raftd.ha.systemd.unit import unescaped
+from raftd.workloads.agents import Report
 from raftd.workloads.status import Status
 
 POLL_S = 1.0
@@ -57,7 +58,7 @@ class Agent:
         self.fences = settings.margins.fences
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
-        self._reporting = Reporting(settings, self)
+        self._reporting = Reporting(settings, self.tenure, queue, host, files)
         self._check = None if settings.check is None else Check(settings.check, host, files)
         self.standby_check: Check | None = None
         """The health check, if it runs on every host. A host on which it fails is not eligible."""
@@ -110,7 +111,14 @@ class Agent:
                 self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
-        self._reporting.publish(failure, self._about_set)
+        known = Report(
+            failure=failure,
+            settings=self._about_set,
+            failed_jobs=self.runner.failed_jobs if self.is_running else (),
+            notify_failure=self.notifications.failure,
+        )
+        check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
+        self._reporting.publish(self.state, self.runner, self.blockers, check, known)
 
     def update_blockers(self, wait: Wait, *, hurries: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""

@@ -3,26 +3,28 @@
 from __future__ import annotations
 
 from shlex import join, quote
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from raftd.client.values import Put
 from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
+from raftd.ha.agent.tenure import Tenure
 from raftd.ha.base.background import Examination
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.base.plain_files import text_of
 from raftd.ha.local import settings_review
+from raftd.ha.local.check import Check
+from raftd.ha.local.files import Files
+from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
 from raftd.ha.systemd.unit import ip_of
 from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
-
-if TYPE_CHECKING:
-    from raftd.ha.agent.agent import Agent
 
 POLL_S = 2.0
 """How often the settings file is read, and a failed write is retried."""
@@ -50,14 +52,15 @@ class _Review(NamedTuple):
 class Reporting:
     """Builds the agent's `Report`, and writes it when it changes. `settings` are those in use."""
 
-    def __init__(self, settings: Settings, agent: Agent) -> None:
+    def __init__(
+        self, settings: Settings, tenure: Tenure, queue: Queue, host: Host, files: Files
+    ) -> None:
         self._settings = settings
-        self._agent = agent
-        self._tenure = agent.tenure
-        self._queue = agent.queue
-        self._host = host = agent.host
-        self._files = agent.files
-        self._reset_ms = agent.files.reset_ms()
+        self._tenure = tenure
+        self._queue = queue
+        self._host = host
+        self._files = files
+        self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
         self._about_file = Examination(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
@@ -68,16 +71,23 @@ class Reporting:
         """The lease and the report of the last successful write."""
         self._retry_at = 0.0
 
-    def publish(self, failure: str, warning: str) -> None:
-        state, runner, blockers = self._agent.state, self._agent.runner, self._agent.blockers
+    def publish(
+        self,
+        state: State,
+        runner: Runner,
+        blockers: StartBlockers,
+        check: Check | None,
+        known: Report,
+    ) -> None:
+        """Complete the `known` fields. `check` is None unless a health check runs on this host."""
         place, now = self._tenure.place, self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
-        warning = self._hang() or self._about_file.poll(now, self._compare_file) or warning
+        warning = self._hang() or self._about_file.poll(now, self._compare_file) or known.settings
         ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
         is_running = state is State.RUNNING
         runner.external.poll(runner.root.since if is_running else "")
-        report = Report(
+        report = known._replace(
             phase=_PHASES[state],
             units=tuple(runner.comparable),
             obstacles=blockers.in_files if is_running else blockers.found,
@@ -87,14 +97,13 @@ class Reporting:
             reset_ms=self._reset_ms,
             exclusive=bool(self._settings.check and self._settings.check.exclusive),
             boot=self._boot,
-            failure=failure,
             unprotected=runner.external.problems,
             kills_slices=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
-            failed_jobs=runner.failed_jobs if self._agent.is_running else (),
-            notify_failure=self._agent.notifications.failure,
         )
-        report = self._with_check(self._with_review(report, runner))
+        report = self._with_review(report, runner)
+        if check is not None:
+            report = self._with_check(report, check)
         if (place.lease, report) == self._published:
             return
         key = keys.report_of(self._queue.unit, place.lease)
@@ -107,12 +116,7 @@ class Reporting:
             if self._reset_ms and not self._host.etc.hangs():
                 self._host.etc.start(self._files.forget_reset)
 
-    def _with_check(self, report: Report) -> Report:
-        agent = self._agent
-        check = agent.standby_check or agent.service_check
-        is_paused = check is agent.service_check and agent.state in {State.HELD, State.WAITING}
-        if check is None or is_paused:
-            return report
+    def _with_check(self, report: Report, check: Check) -> Report:
         if not (failure := check.failure if self._tenure.may_be_running else check.obstacle):
             result = agents.CHECK_PASSES if check.has_passed else agents.CHECK_PENDING
             return report._replace(check=result)
