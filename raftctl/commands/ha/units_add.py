@@ -95,8 +95,9 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
     checks = {kind: given[kind] for kind in ("http", "tcp", "command")}
     asked = request.with_settings(asked, given["ttl"], checks, exclusive=given["exclusive"])
-    queue, status = survey.units(session).get(asked.unit, []), fetch_status(session)
+    status = fetch_status(session)
     with own_files.locked():
+        queue = survey.units(session).get(asked.unit, [])
         graph = adding.current_graph(asked.unit, may_reload=not dry_run)
         plan, node = make(asked, graph), status["node"]
         if plan.changes:
@@ -116,9 +117,10 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
         if held_ms not in {None, found["ttl_ms"]}:
             old = f"{queue[0].node} keeps its TTL of {formats.duration(held_ms)}"
             found["warnings"].append(f"{old} until you move the set with `raftctl units move`")
-    report(session, found, list(_facts(plan, found)), _next_step(found, status))
     own = next((each for each in queue if each.node == node), None)
-    if applies and (own is None or (plan.starts_agent and _has_failed(own))):
+    fails = applies and (own is None or (plan.starts_agent and _has_failed(own)))
+    report(session, found, list(_facts(plan, found)), "" if fails else _next_step(found, status))
+    if fails:
         state = "has no agent in the queue" if own is None else own.state
         journal = f"journalctl -u {quote(agent_unit(plan.unit))} -u {quote(plan.unit)}"
         raise Failure(f"{plan.unit} is set up on this host, but {state}: see `{journal}`")
