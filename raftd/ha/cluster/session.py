@@ -52,15 +52,12 @@ class Session:
             raise call_errors.of_no_answer(error, changes=changes) from error
 
     def stream(
-        self,
-        method: str,
-        parameters: Mapping[str, Any] | None = None,
-        reply_timeout: float | None = None,
+        self, method: str, parameters: Mapping[str, Any] | None = None
     ) -> Iterator[dict[str, Any]]:
-        """Yield the replies to one call. By default, there is no time limit for each of them."""
+        """Yield the replies to one call. There is no time limit for each of them."""
         connection = self._connected()
         try:
-            yield from connection.stream(method, parameters, reply_timeout=reply_timeout)
+            yield from connection.stream(method, parameters)
         except CallError as error:
             raise call_errors.of_call_error(error, method, changes=False) from error
         except NoAnswer as error:

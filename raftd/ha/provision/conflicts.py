@@ -12,11 +12,13 @@ from typing import Any
 
 from raftd.client import discovery
 from raftd.client.protocol import LEASES
+from raftd.errors import CallFailed, Invalid
 from raftd.ha.address import probe
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place, choose, problem_with
 from raftd.ha.address.kernel import Kernel
 from raftd.ha.agent.node_search import check_choice
+from raftd.ha.agent.queue import Queue
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.margins import Margins
@@ -122,10 +124,12 @@ def _check_lease(session: Session, plan: Plan) -> None:
     """Open and close a session with the set's times, because only the node knows their limits."""
     if plan.settings.margins != Margins():
         margins = plan.settings.margins_for(plan.names)
-        times = {"ttl_ms": round(margins.ttl_s * 1000), "reserve_ms": round(margins.term_s * 1000)}
-        times["timeout_ms"] = session.timeout_ms
-        next(session.stream(f"{LEASES}.Session", times, session.seconds))
-        session.close()
+        try:
+            with closing(Queue(plan.unit, session.node, session.socket)) as queue:
+                queue.try_session(margins.ttl_s, margins.term_s, session.seconds)
+        except CallFailed as error:
+            code = ExitCode.USAGE if isinstance(error, Invalid) else ExitCode.NO_QUORUM
+            raise Failure(f"cannot get a lease for {plan.unit}: {error}", code) from None
 
 
 def in_child(work: Callable[[], object], seconds: float) -> tuple[int | None, str]:
