@@ -93,5 +93,5 @@ def test_examples_get_as_far_as_the_node(raftctl: Raftctl, path: tuple[str, ...]
         if {"--file", "revoke", "changes.json"} & set(words):
             allowed = {1, 3}
         else:
-            allowed = {2} if "--check" in words else {3}
+            allowed = {2} if {"status", "--check"} <= set(words) else {3}
         assert result.code in allowed, (words, result.err)
