@@ -12,6 +12,7 @@ from raftctl.commands.ha.units_forget import forget
 from raftctl.commands.ha.units_hold import hold, resume
 from raftctl.commands.ha.units_reset import reset_failed
 from raftctl.commands.ha.units_show import show
+from raftctl.diagnosis import failback
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -94,7 +95,9 @@ def _failed_agents(session: CommandSession) -> dict[str, str]:
 
 def _hints(name: str, found: Survey) -> Iterator[str]:
     holder = found.units[name][0]
-    if holder.has_failed:
+    if holder.status in {Status.AILING, Status.UNFIT}:
+        yield f"{name} on {holder.node}: {holder.state}; for the reason, run `raftctl doctor`"
+    elif holder.has_failed:
         yield f"{name} {holder.state}: for details, run `systemctl status {name}` on {holder.node}"
     if len(found.units[name]) == 1:
         yield f"{name} has no standby: enable {service_for(name)} on another host"
@@ -103,6 +106,7 @@ def _hints(name: str, found: Survey) -> Iterator[str]:
     if (preference := found.preference(name)).suspended:
         again = units_prefer.command_for(name, preference)
         yield f"{name} was moved, and does not fail back until you run `{again}`"
+    yield from failback.hints(name, found)
     for each in found.units[name][1:]:
         if each.status is Status.UNFIT:
             yield f"{name} cannot move to {each.node}: {Status.UNFIT}"

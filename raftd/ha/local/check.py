@@ -17,8 +17,6 @@ from raftd.ha.local.probes import probe
 from raftd.ha.local.settings import CheckSettings
 from raftd.workloads.services import fields
 
-__all__ = ["Check", "probe"]
-
 _STALE_S = 15.0
 """A saved state is ignored if its next result has been overdue for this long."""
 _FIRST_INTERVAL_S = 0.5

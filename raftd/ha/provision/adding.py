@@ -13,8 +13,8 @@ from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
-from raftd.ha.local.check import probe
 from raftd.ha.local.files import Files
+from raftd.ha.local.probes import probe
 from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
