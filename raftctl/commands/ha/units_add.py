@@ -208,7 +208,7 @@ def _about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
     if check is not None and not check.runs_on_standbys(plan.names):
         if margins.only_addresses:
             yield "the check does not run on standbys: check localhost, not the floating address"
-        if found["check"] and not found["check"]["passes"]:
+        if check.required and found["check"] and not found["check"]["passes"]:
             yield f"raftd stops and restarts {plan.unit} for as long as its check fails"
 
 
