@@ -188,6 +188,8 @@ class Runner:
     def start(self, wait: Wait) -> None:
         """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
         self._was_active, self._was_sound, self._helpers = set(), set(), set()
+        if any(each.state_with_job for each in self.units.values()):
+            self.update(wait)  # the guard may have skipped that job since
         self.external.prepare_start(self.units)
         for each in external_slices(self.members):
             self._host.seal(each.group, is_sealed=False)

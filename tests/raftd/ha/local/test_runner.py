@@ -138,3 +138,12 @@ def test_only_a_one_shot_side_job_may_fail(monkeypatch, is_oneshot, starts):
     may_fail = is_oneshot and not starts
     assert (running.failure(was_up=True) is None) == may_fail
     assert running.failed_jobs == (job,) * may_fail
+
+
+def test_a_start_that_the_guard_has_skipped_does_not_replace_the_agents_own(monkeypatch):
+    """The set was discovered while an administrator's start job was pending on this standby."""
+    running, _ = find_set(monkeypatch, systemd := Systemd(()))
+    running.units[APP] = running.root._replace(state="activating", state_with_job="inactive")
+    running.external.prepare_start = nothing
+    running.start(nothing)
+    assert ("start", APP) in systemd.calls
