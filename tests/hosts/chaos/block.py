@@ -49,7 +49,7 @@ def fill(*paths):
 
 def fill_streams():
     filled = 0
-    for group in Path("/sys/fs/cgroup/system.slice").glob("*/raftd*.service/cgroup.procs"):
+    for group in Path("/sys/fs/cgroup/system.slice").glob("*raftd*/*.service/cgroup.procs"):
         for pid in group.read_text().split():
             with suppress(OSError):  # The process has exited, or does not write to the journal.
                 copy = _checked(_LIBC.syscall(_PIDFD_GETFD, os.pidfd_open(int(pid)), 2, 0))
