@@ -26,6 +26,8 @@ AGENT_STOPPED = "its agent was stopped"
 WATCHDOG_DAEMON_STOPPED = "its fence keeper was stopped"
 RETURNED = "it has returned to a preferred host"
 UNRECORDED = "it lost the lock without recording why"
+FAILED_CHECK = "has failed (check: "
+"""The beginning of the reason if the health check has stopped a service."""
 _PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, RETURNED}
 
 FLAP_COUNT, FLAP_WINDOW_S = 3, 300

@@ -13,6 +13,7 @@ from raftctl.parsing.completion import complete_interfaces, complete_services
 from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base import formats, text
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.local.settings import are_addresses
@@ -24,8 +25,6 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 _LEAST_STOP_S = 4.0
-_EXPIRY = 1.12
-"""A lease expires after this multiple of its TTL, and half a tick: see docs/failover.md."""
 _STEPS = {
     "written": ("Wrote", "Would write"),
     "deleted": ("Deleted", "Would delete"),
@@ -157,7 +156,7 @@ def _result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict
         "node": queue[0].node if queue else None,
         "hosts": [{"node": each.node, "state": each.state} for each in queue],
         "ttl_ms": round(margins.ttl_s * 1000),
-        "failover_ms": round((margins.ttl_s * _EXPIRY + margins.tick_s / 2) * 1000),
+        "failover_ms": round((margins.ttl_s * CLOCK_FACTOR + margins.tick_s / 2) * 1000),
         "check": None if failure is None else {"passes": not failure, "failure": failure or None},
     }
 

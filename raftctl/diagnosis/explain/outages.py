@@ -18,6 +18,7 @@ from raftctl.diagnosis.explain.records import Records
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration, moment
+from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster.session import Session
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
@@ -33,12 +34,8 @@ SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""
 _LATE_MS = 2000
 """A lease may expire this much later than its TTL."""
-_CLOCK_FACTOR = 1.12
-"""The voters multiply the TTL and the grace period by this factor, to allow for slewed clocks."""
 _GRACE_MS = 10_000
 """The start or stop of a node extends a direct lease by this time."""
-_FAILED_CHECK = "has failed (check: "
-"""Agents of all releases store this reason when they stop a service because of its check."""
 
 # The causes of outages that began before anything was recorded.
 CHECK, SILENT = "check", "silent"
@@ -172,7 +169,7 @@ def _apply(event: Event, known: dict[str, _Agent]) -> None:
     if key.startswith(SERVICES):
         # This is the only sign of a service's failed check from an agent of raftd 0.4 or earlier.
         move = services.decode(services.Move(), text(value))
-        if not move.node and move.reason.startswith(_FAILED_CHECK):
+        if not move.node and move.reason.startswith(services.FAILED_CHECK):
             for lease, agent in known.items():
                 if agent.node == move.before:
                     known[lease] = agent._replace(check=agents.CHECK_FAILS)
@@ -225,20 +222,20 @@ def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
     A holder whose lease is known to have expired had been silent for about one TTL, or longer."""
     end_ms, is_silent = outage.start_ms, outage.code == SILENT
     start_ms = end_ms - ttl_ms if is_silent else end_ms
-    earliest_ms = end_ms - round(ttl_ms * _CLOCK_FACTOR) - _LATE_MS
+    earliest_ms = end_ms - round(ttl_ms * CLOCK_FACTOR) - _LATE_MS
     restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
 
     def grace_ms(from_ms: int) -> int:
         return _GRACE_MS * any(from_ms - _GRACE_MS <= each <= end_ms for each in restarts)
 
-    earliest_ms -= round(grace_ms(earliest_ms) * _CLOCK_FACTOR)
+    earliest_ms -= round(grace_ms(earliest_ms) * CLOCK_FACTOR)
     for each in reversed(leaders.changes(records)):
         if each.leader and each.previous and earliest_ms <= each.time_ms <= end_ms:
             if each.no_writes_ms is None:
                 return outage._replace(start_ms=start_ms)
             lost_ms = each.time_ms - each.no_writes_ms
             lease_ms = ttl_ms + grace_ms(lost_ms - ttl_ms)
-            earliest_ms = min(earliest_ms, lost_ms - round(lease_ms * _CLOCK_FACTOR) - _LATE_MS)
+            earliest_ms = min(earliest_ms, lost_ms - round(lease_ms * CLOCK_FACTOR) - _LATE_MS)
             if each.cause.code == "no-quorum" or outage.previous in each.cause.nodes:
                 start_ms = min(start_ms, lost_ms + lease_ms)
             is_gone = each.cause.code in {"silent", "host-reset"}

@@ -76,7 +76,7 @@ class Agent:
         self._is_reloading = False
         """The reload has been logged, and the files that the successor needs are being read."""
         self._awaited_notify = False
-        """The notify command has ended after the request to reload, so its failure is news."""
+        """The reload has waited for a notify command, and must not clear its failure."""
         if self.fences or self.tenure.is_fenced:
             host.raise_priority()
 

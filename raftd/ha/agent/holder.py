@@ -216,7 +216,7 @@ class HolderStates:
             if not self._was_up and (cause := runner.failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
-        if runner.is_up and not self._was_up:
+        if not self._was_up and runner.is_up:
             self._was_up = True
             self._notify_start()
         serves = self._health.poll(is_new=is_new) and not runner.is_changing

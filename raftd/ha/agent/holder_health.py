@@ -9,6 +9,7 @@ from __future__ import annotations
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.states import Event, Interrupt
 from raftd.ha.local.systemctl import Wait
+from raftd.workloads.services import FAILED_CHECK
 
 
 class HolderHealth:
@@ -29,7 +30,7 @@ class HolderHealth:
     def failure(self) -> str:
         """How the check of a service has failed, or an empty string."""
         check = self._agent.service_check
-        return f"has failed (check: {check.failure})" if check and check.failure else ""
+        return f"{FAILED_CHECK}{check.failure})" if check and check.failure else ""
 
     @property
     def pending_failure(self) -> str:

@@ -17,6 +17,8 @@ from raftd.client.leases import SESSION_TTL_S, tick
 ADDRESS_TTL_S = 2.4
 """The default TTL for a set of only addresses. It must outlast TCP's retransmission delays after a
 short network outage."""
+CLOCK_FACTOR = 1.12
+"""The voters multiply the TTL and the grace period by this factor, to allow for slewed clocks."""
 FENCE_S = 10.0
 """The watchdog resets the host in the second half of this time: see raftd.ha.fence.feeder."""
 

@@ -70,7 +70,7 @@ class Host:
 
     now = staticmethod(boot_time)
     monotonic = staticmethod(time.monotonic)
-    """systemd's clock. Unlike `now`, it stands still while the host is suspended."""
+    """systemd's clock. Unlike `now`, it excludes the time during which the host is suspended."""
     users_of = staticmethod(users_of)
     settings = staticmethod(load)
 

@@ -133,7 +133,7 @@ def _address_unit(word: str, default_interface: str | None) -> str:
     if (interface := own_interface or default_interface) is not None:
         if not interface.isprintable() or not re.fullmatch(r"[^\s/:$\\]+", interface):
             _invalid(f"{interface!r} cannot be used as an interface name: see `ip link`")
-        # As systemd-escape does, except that dashes stay, as in names that are written by hand.
+        # Escape like systemd-escape, but keep dashes to match manually configured units.
         unsafe = rb"[^\w.-]|\.(?=(?:service|target|timer)$)"
         instance += (
             "-" + re.sub(unsafe, lambda m: b"\\x%02x" % m[0][0], interface.encode()).decode()
