@@ -19,7 +19,7 @@ DISKS = {"main": "64M", "spare": "256M"}
 MAIN, SPARE = (f"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_{name}" for name in DISKS)
 _PACKAGES = (
     *("udev", "kmod", "iproute2", "busybox-static", "drbd-utils", "e2fsprogs", "postgresql"),
-    *("linux-image-amd64", "tiny-initramfs"),
+    *("linux-image-amd64", "tiny-initramfs", "nfs-kernel-server"),
 )
 _KERNEL = (
     "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests net.ifnames=0"
@@ -46,6 +46,7 @@ END
 printf '%s\n' '[Unit]' DefaultDependencies=no '[Install]' WantedBy=sysinit.target '[Service]' \
     'ExecStart=busybox nc -ll -p 23 -e /bin/sh' >"$1/etc/systemd/system/shell.service"
 systemctl -q --root="$1" enable shell
+systemctl -q --root="$1" disable nfs-server nfs-client.target nfs-blkmap rpcbind rpcbind.socket
 systemctl -q --root="$1" mask systemd-logind getty.target modprobe@.service e2scrub_reap
 cp "$2" "$1/root/raftd.deb"
 (cd "$1"; rm -rf etc/hostname var/cache/apt etc/systemd/system/timers.target.wants \
