@@ -9,18 +9,20 @@ from typing import Any
 import click
 
 from raftctl.output.command_session import CommandSession
-from raftctl.parsing.completion import complete_interfaces, complete_services
+from raftctl.parsing.completion import complete_disks, complete_interfaces, complete_services
 from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base import formats, text
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.local.settings import are_addresses
 from raftd.ha.local.settings_review import false_match
 from raftd.ha.provision import adding, conflicts, own_files, request
 from raftd.ha.provision.plan import Plan, agent_unit, make
-from raftd.ha.systemd.unit import ip_of
+from raftd.ha.systemd.unit import disk_of, ip_of
+from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -35,6 +37,7 @@ _STEPS = {
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
 raftctl units add nginx --address 192.0.2.10/24 --ttl 3s
+raftctl units add postgresql --disk shop --address 192.0.2.10/24
 raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
 """
 
@@ -52,6 +55,13 @@ raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
     metavar="NAME",
     shell_complete=complete_interfaces,
     help="Use this interface (default: the one in the address's network).",
+)
+@click.option(
+    "--disk",
+    multiple=True,
+    metavar="NAME",
+    shell_complete=complete_disks,
+    help="Mount this replicated disk before UNIT starts. Can be repeated.",
 )
 @click.option("--name", metavar="NAME", help="Group addresses without a service as NAME.target.")
 @click.option("--check", "http", metavar="URL", help="Check the health with an HTTP request.")
@@ -79,23 +89,26 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
 
     Run the same command as root on each host that may run the service. Start with the host that has
     the service's data: the first host keeps the service running, and the other hosts stop it and
-    become standbys. The data does not move with the service.
+    become standbys. Data moves with the service only on a replicated disk (--disk).
 
     UNIT is a systemd service or target. ADDRESS is an unused IPv4 or IPv6 address with the prefix
     length of its network, and optionally an interface: 192.0.2.10/24 or 192.0.2.10/24/eth1.
 
     The command changes only this host. It writes the drop-ins and the settings file, disables the
     service and its triggers, and enables the agent. To change the setup, repeat the command with
-    all options that should apply. Files that you wrote or edited are never overwritten.
+    all options that should apply. Only disks are kept if you omit them. Files that you wrote or
+    edited are never overwritten.
 
     The exit status is 6 if the setup is refused, which changes nothing, and 1 if the service fails
-    to start.
+    to start. It is 5 if this host lacks the service or a copy of a disk.
     """
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
     checks = {kind: given[kind] for kind in ("http", "tcp", "command")}
     asked = request.with_settings(asked, given["ttl"], checks, exclusive=given["exclusive"])
     status = fetch_status(session)
     with own_files.locked():
+        if given["disk"]:
+            asked = request.with_disks(asked, given["disk"], below(session, DISKS))
         queue = survey.units(session).get(asked.unit, [])
         graph = adding.current_graph(asked.unit, may_reload=not dry_run)
         plan, node = make(asked, graph), status["node"]
@@ -108,6 +121,7 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
         if applies := plan.changes and not dry_run:
             adding.apply(plan, graph, is_standby=is_standby)
             queue = adding.settle(session, plan, node)
+            is_syncing = adding.is_syncing(plan)
             failure = adding.try_check(plan) if failure is None else failure
     found = _result(plan, queue, failure) | {"dry_run": dry_run}
     found["warnings"] = [*_about_hosts(plan, queue, status), *_about_settings(plan, found)]
@@ -117,7 +131,7 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
             old = f"{queue[0].node} keeps its TTL of {formats.duration(held_ms)}"
             found["warnings"].append(f"{old} until you move the set with `raftctl units move`")
     own = next((each for each in queue if each.node == node), None)
-    fails = applies and (own is None or (plan.starts_agent and _has_failed(own)))
+    fails = applies and (own is None or (plan.starts_agent and _has_failed(own) and not is_syncing))
     report(session, found, list(_facts(plan, found)), "" if fails else _next_step(found, status))
     if fails:
         state = "has no agent in the queue" if own is None else own.state
@@ -153,6 +167,7 @@ def _result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict
         "disabled": plan.disables,
         "enabled": [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else [],
         "addresses": list(filter(None, map(ip_of, plan.names))),
+        "disks": list(map(disk_of, plan.disks)),
         "node": queue[0].node if queue else None,
         "hosts": [{"node": each.node, "state": each.state} for each in queue],
         "ttl_ms": round(margins.ttl_s * 1000),
@@ -165,6 +180,7 @@ def _facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if not plan.changes:
         yield "Unchanged", f"{plan.unit} is already set up on this host"
     yield "Addresses", ", ".join(found["addresses"])
+    yield "Disks", ", ".join(found["disks"])
     if check := found["check"]:
         yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
     elif plan.settings.check is not None:
@@ -173,7 +189,7 @@ def _facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
     yield "Failover", f"about {formats.duration(found['failover_ms'])} after a host fails"
-    if not are_addresses(plan.names):
+    if not are_addresses(plan.names) and not plan.disks:
         yield "Data", "a service's data does not move, unless it is on shared or replicated storage"
 
 
@@ -216,7 +232,11 @@ def _next_step(found: Mapping[str, Any], status: Mapping[str, Any]) -> str:
         return "run the command without --dry-run"
     nodes = [each["node"] for each in found["hosts"]]
     if others := sorted({each["name"] for each in status["members"]} - {*nodes, status["node"]}):
-        return f"run the same command on the other hosts that may take over: {', '.join(others)}"
+        hosts = f"the other hosts that may take over: {', '.join(others)}"
+        if not found["disks"]:
+            return f"run the same command on {hosts}"
+        if len(nodes) < 2:
+            return "run the same command on the host that has the other copy of the disk"
     name = ip_of(found["unit"]) or found["unit"].removesuffix(".service")
     for each in found["hosts"][1:]:
         if each["state"] == Status.WAITS:

@@ -50,7 +50,7 @@ from raftd.ha.base.plain_files import (
     text_of,
 )
 from raftd.ha.fence.files import FenceFiles
-from raftd.ha.systemd.unit import AGENT, DISK, TRIGGERS, address_of, elected_by
+from raftd.ha.systemd.unit import AGENT, TRIGGERS, address_of, disk_of, elected_by
 from raftd.ha.systemd.unit_set import ALIAS, NEEDS_A_PATH, SetUnit
 
 TOP = ""
@@ -290,7 +290,7 @@ class Files(FenceFiles):
     def disk(self, unit: str) -> tuple[str, str]:
         """Return the state of the copy behind raftd-disk@NAME (see raftd.workloads.disks), and a
         description. The replica daemon writes both on one line."""
-        name = unit.removeprefix(DISK).removesuffix(".service")
+        name = disk_of(unit)
         state, _, text = text_of(f"{self._top}/run/raftd-disk/{name}.state").strip().partition(" ")
         if not state or not self.invocation(f"raftd-replica@{name}.service"):
             return "unknown", f"the replica daemon raftd-replica@{name} is not running"

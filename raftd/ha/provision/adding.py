@@ -20,6 +20,7 @@ from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.unit import ip_of, query
 from raftd.ha.systemd.unit_set import Graph, mount_users
+from raftd.workloads.disks import SYNCING
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -167,6 +168,11 @@ def _is_up(plan: Plan, mentioned_in: str) -> bool:
     return all(each.is_active for each in query([plan.unit, *addresses]))
 
 
+def is_syncing(plan: Plan) -> bool:
+    """Return whether this host must wait for a resync, as the standby of a new disk does."""
+    return any(Files(plan.unit).disk(each)[0] == SYNCING for each in plan.disks)
+
+
 def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
     """Wait until this host runs the set, is a standby, or reports a problem. Return the queue.
 
@@ -178,6 +184,8 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
         own = next((each for each in queue if each.node == node), None)
         if own is None or (own.status is Status.UNFIT and elapsed_s < _FIRST_PROBE_S):
             continue
+        if own.cannot_start and plan.disks and not is_syncing(plan):
+            continue  # just after an import, the hosts have yet to reconnect
         if own is not queue[0] or own.status not in {Status.WAITS, Status.RUNS}:
             break
         if own.status is Status.RUNS and _is_up(plan, " ".join(plan.names)):

@@ -19,7 +19,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.settings import Settings
 from raftd.ha.provision.own_files import OwnFiles, as_toml
 from raftd.ha.provision.request import Request
-from raftd.ha.systemd.unit import AGENT, TRIGGERS, check_loaded, ip_of
+from raftd.ha.systemd.unit import AGENT, DISK, TRIGGERS, check_loaded, ip_of
 from raftd.ha.systemd.unit_set import Graph, SetUnit, lock_names
 
 
@@ -40,6 +40,11 @@ class Plan(NamedTuple):
     @property
     def names(self) -> list[str]:
         return [each.name for each in self.members]
+
+    @property
+    def disks(self) -> list[str]:
+        """The set's raftd-disk@ services."""
+        return [each for each in self.names if each.startswith(DISK)]
 
     @property
     def changes(self) -> bool:
@@ -63,7 +68,9 @@ def make(request: Request, graph: Graph) -> Plan:
     only_ours = {a for a in listed if ip_of(a) and name not in own.other_starters(a).values()}
     pulls = set(graph[name].pulls) - only_ours
     addresses = [each for each in request.addresses if each not in pulls or each in listed]
-    graph.units[name] = graph[name]._replace(load="loaded", pulls=(*sorted(pulls), *addresses))
+    mounts = [each.mount for each in request.disks]
+    future = (*sorted(pulls), *addresses, *mounts)
+    graph.units[name] = graph[name]._replace(load="loaded", pulls=future)
     members = _members(name, graph, files, chosen)
     disables = enabled_units(graph, members)
     if "/generator.late/" in graph[name].path and "multi-user.target" in graph[name].pulled_by:
@@ -78,6 +85,7 @@ def make(request: Request, graph: Graph) -> Plan:
         wanted = {path: _section(Requires=addresses, After=addresses, Wants=triggers)}
         for part in _listeners(graph, members, addresses):
             wanted[own.drop_in(part)] = _section(After=addresses)
+        _add_disks(request, graph, members, wanted)
     wanted[own.settings] = as_toml(request.table)
     kept = [each for each in wanted if own.is_foreign(each)]
     if path in kept and (missing := sorted({*addresses, *triggers} - pulls)):
@@ -97,6 +105,31 @@ def make(request: Request, graph: Graph) -> Plan:
         starts_agent=not agent.is_active,
         is_unfinished=own.pending.exists(),
     )
+
+
+def _add_disks(
+    request: Request, graph: Graph, members: Sequence[SetUnit], wanted: dict[Path, str]
+) -> None:
+    """Add the requested disks, and those of earlier commands, to the `wanted` drop-ins. Each
+    service needs its own dependency, because parts start before their wrapper or target."""
+    name, own = request.unit, OwnFiles(request.unit)
+    earlier = re.findall(r"(?m)^RequiresMountsFor=(.+)", own.found().get(own.drop_in(name), ""))
+    directories = sorted({*earlier, *(each.record.directory for each in request.disks)})
+    parts = [m.name for m in members if m.role in {"part", "triggered"} and not ip_of(m.name)]
+    parts = [p for p in parts if p.endswith(".service") and "network.target" not in graph[p].before]
+    for unit in (name, *parts):
+        path = own.drop_in(unit)
+        for disk in request.disks:
+            check_loaded(disk.mount, graph[disk.mount].load)
+            if own.is_foreign(path) and disk.mount not in graph[unit].requires:
+                _refuse_foreign(path, f"lacks RequiresMountsFor={disk.record.directory}")
+            if graph[unit].is_active and not graph[disk.mount].is_active:
+                refuse(
+                    f"{unit} is running without the disk {disk.name}, whose mount would hide its"
+                    " files: first stop it, or move it to another host"
+                )
+        for each in directories:
+            wanted[path] = (wanted.get(path) or "[Unit]\n") + f"RequiresMountsFor={each}\n"
 
 
 def _check_unit(request: Request, graph: Graph, own: OwnFiles) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.name import Wanted, parse
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.disk.copy import Copy, load
 from raftd.ha.local import settings
 from raftd.ha.systemd.unit import ADDRESS, elected_name, ip_of, unescaped
 
@@ -29,6 +30,8 @@ class Request(NamedTuple):
     """The elected unit is a target that the command creates."""
     table: Mapping[str, Any] = {}
     """The contents of the settings file."""
+    disks: tuple[Copy, ...] = ()
+    """This host's copies of the replicated disks that the service should need."""
 
 
 def for_units(
@@ -83,6 +86,16 @@ def with_settings(
         table["check"] = check
         _parsed(option, table)
     return request._replace(table=table)
+
+
+def with_disks(request: Request, names: Collection[str], known: Collection[str]) -> Request:
+    """Add replicated disks to a request. `known` are the names of the cluster's disks."""
+    if request.is_group or ip_of(request.unit):
+        _invalid("--disk applies to a service: specify the service that uses the disk")
+    if unknown := set(names) - set(known):
+        message = f"there is no disk {min(unknown)!r}: `raftctl disks` lists the disks"
+        raise Failure(message, ExitCode.NOT_FOUND)
+    return request._replace(disks=tuple(map(load, names)))
 
 
 def is_address(word: str) -> bool:

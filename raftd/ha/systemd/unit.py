@@ -144,6 +144,11 @@ def ip_of(unit: str) -> str:
     return address_of(unit).partition("-")[0]
 
 
+def disk_of(unit: str) -> str:
+    """Return the disk of a raftd-disk@ service, or an empty string for any other unit."""
+    return unit.removeprefix(DISK).removesuffix(".service") if unit.startswith(DISK) else ""
+
+
 def show(*names: str) -> tuple[str, ...]:
     """Return the systemctl arguments that query these units."""
     return ("show", f"--property={','.join(_NAMES)}", "--", *names)

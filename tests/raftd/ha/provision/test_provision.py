@@ -9,11 +9,16 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftd.ha.base.failure import Failure
+from raftd.ha.disk import copy as copies
 from raftd.ha.local import files, settings
 from raftd.ha.provision import plan, request
 from raftd.ha.provision.own_files import OwnFiles, as_toml
 from raftd.ha.provision.removing import local_unit
+from tests.raftd.ha.disk_host import RECORD
 from tests.raftd.ha.local.test_sets import APP, BOOT, IP, IP_ETH1, graph
+
+DISK, MOUNT, PART = "raftd-disk@shop.service", "srv-shop.mount", "app@main.service"
+WRAPPER = (f"{MOUNT} pulls {DISK}", f"{APP} pulls {PART}", f"{PART} part_of {APP}")
 
 
 @pytest.fixture
@@ -131,3 +136,41 @@ def test_remove_finds_the_files_of_an_interrupted_command(own, word, unit):
     assert local_unit(word) is None
     OwnFiles(unit).write(OwnFiles(unit).settings, "ttl = 3\n")
     assert local_unit(word) == unit
+
+
+@pytest.fixture
+def with_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(copies, "SAVED", str(tmp_path))
+    copies.Copy("shop", "node1", "/none", "/dev/x", 100, MOUNT, RECORD).save()
+    return lambda words, disk="shop": request.with_disks(ask(words), [disk], ["shop", "far"])
+
+
+def test_a_disk_is_required_by_each_instance_and_outlasts_other_options(own, with_disk):
+    assert written(own, with_disk("app 192.0.2.10/24"), *WRAPPER).disks == [DISK]
+    assert not written(own, with_disk("app 192.0.2.10/24"), *WRAPPER).writes
+    written(own, ask("app"), *WRAPPER)
+    text = "[Unit]\nRequiresMountsFor=/srv/shop\n"
+    assert own.found() == {own.drop_in(APP): text, own.drop_in(PART): text}
+
+
+@pytest.mark.parametrize(
+    "words, disk, code, text",
+    [
+        ("app", "../shop", 5, "there is no disk"),
+        ("app", "far", 5, "this host has no copy"),
+        ("192.0.2.10/24", "shop", 2, "applies to a service"),
+        ("app", "shop", 6, "is running without the disk"),
+    ],
+)
+def test_a_disk_that_cannot_be_used_is_refused(own, with_disk, words, disk, code, text):
+    with pytest.raises(Failure, match=text) as raised:
+        written(own, with_disk(words, disk), *WRAPPER, f"{PART} is active")
+    assert raised.value.code == code
+
+
+def test_an_edited_drop_in_must_already_require_the_disk(own, with_disk):
+    written(own, with_disk("app"), *WRAPPER)
+    own.drop_in(PART).write_text("[Unit]\n")
+    with pytest.raises(Failure, match="lacks RequiresMountsFor=/srv/shop"):
+        written(own, with_disk("app"), *WRAPPER)
+    assert not written(own, with_disk("app"), *WRAPPER, f"{PART} requires {MOUNT}").writes
