@@ -18,6 +18,7 @@ from raftd.workloads.services import fields
 # The states of a copy.
 CURRENT, STALE, SYNCING, UNCONFIRMED = "current", "stale", "syncing", "unconfirmed"
 DIVERGED, FAILED, BLANK, ABSENT, UNKNOWN = "diverged", "failed", "blank", "absent", "unknown"
+MEASURING = -2
 
 
 class Record(NamedTuple):
@@ -67,6 +68,24 @@ class Report(NamedTuple):
     """What is wrong with DRBD's configuration."""
     ids: tuple[str, ...] = ()
     """This host's numeric id for each of `Record.owners`."""
+    stable_device: str = ""
+    stalled: bool = False
+    """The backing device has pending requests, and has completed none for 30 seconds."""
+    resync_paused: bool = False
+    """The device has failed as the source of a resync, so the host does not connect to its peer."""
+    bad_block: int = -1
+    """The first unreadable block of 4 KiB, or -1 if none is known."""
+    file_system_errors: int = 0
+    """The errors that ext4 has recorded since its last check. Known only while it is mounted."""
+    outside_link: str = ""
+    """A symbolic link to data that is not replicated, as "LINK -> TARGET"."""
+    directory_bytes: int = -1
+    """The size of the files that this host could import, MEASURING, or -1 for raftd 0.4."""
+
+    @property
+    def path(self) -> str:
+        """The most reliable name of the backing device."""
+        return self.stable_device or self.device
 
 
 class Disk(NamedTuple):
@@ -107,13 +126,14 @@ class Disk(NamedTuple):
         """Return the rest of a sentence that begins with "the copy". It is also saved in /run."""
         report, peer = self.reports.get(host, Report()), self.record.peer_of(host)
         link = "" if report.view.is_connected else f" (no replication link to {peer})"
+        link = f" ({report.path} does not complete requests)" if report.stalled else link
         return {
             CURRENT: f"is current{link}",
             STALE: f"is stale{link}",
             SYNCING: f"is stale (resync: {max(0, report.percent)} %)",
             UNCONFIRMED: f"may be stale until it has been compared with the copy on {peer}",
             DIVERGED: "has diverged (split-brain)",
-            FAILED: f"is unavailable, because {report.device} has failed or is not attached",
+            FAILED: f"is unavailable, because {report.path} has failed or is not attached",
             BLANK: "has no data yet",
             ABSENT: "has not been added",
             UNKNOWN: "is in an unknown state, because its host or replica daemon does not respond",

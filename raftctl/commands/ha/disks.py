@@ -21,7 +21,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.disk import adding, choosing
+from raftd.ha.disk import adding, choosing, importing
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import load, locked
 from raftd.ha.disk.directory import check_path
@@ -78,8 +78,12 @@ def _as_json(name: str, disk: Disk) -> dict[str, Any]:
             "resync_percent": max(0, report.percent) if disk.state(host) == SYNCING else None,
             "stale_since_ms": record.since_ms if listing.peer and not listing.me else None,
             "device": report.device or None,
+            "stable_device": report.path or None,
             "size_bytes": report.size_bytes or None,
             "problem": report.problem or None,
+            "stalled": report.stalled,
+            "resync_paused": report.resync_paused,
+            "file_system_errors": report.file_system_errors,
         }
         copies.append(copy)
     return {"disk": name, "directory": record.directory, "port": record.port, "copies": copies}
@@ -88,18 +92,21 @@ def _as_json(name: str, disk: Disk) -> dict[str, Any]:
 def _row(disk: dict[str, Any], copy: dict[str, Any]) -> list[Cell]:
     state = f"{SYNCING} {copy['resync_percent']} %" if copy["state"] == SYNCING else copy["state"]
     size = copy["size_bytes"] and formats.size(copy["size_bytes"])
-    texts = disk["disk"], copy["node"], copy["role"], state, size, copy["device"], disk["directory"]
+    device = copy["stable_device"]
+    texts = disk["disk"], copy["node"], copy["role"], state, size, device, disk["directory"]
     return [Cell(clean(each or "-"), "bad" if each == state != CURRENT else "") for each in texts]
 
 
 def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
     subject = f"The copy of {disk['disk']} on {copy['node']}"
-    if copy["state"] != CURRENT or not copy["connected"]:
+    if copy["state"] != CURRENT or not copy["connected"] or copy["stalled"]:
         since_ms = copy["stale_since_ms"]
         since = f"; not current since {formats.moment(since_ms)}" if since_ms else ""
         yield f"{subject} {copy['description']}{since}"
     if copy["problem"]:
         yield f"{subject} is misconfigured: {copy['problem']}"
+    if copy["resync_paused"] or copy["file_system_errors"]:
+        yield f"{subject} has device or file system errors: run `raftctl doctor`"
 
 
 @disks.command(examples=_ADD)
@@ -133,7 +140,7 @@ def add(session: CommandSession, /, name: str, device: str, directory: str, **op
     request = adding.Request(check_path(device), directory, **options)
     with _changing(session, name) as (store, _):
         copy = adding.add(store, request)
-    message = f"{copy.node} has a copy of {name} on {device}"
+    message = f"{copy.node} has a copy of {name} on {copy.path}"
     if copy.peer not in copy.record.copies:
         message += f"; next, run `raftctl disks add` on {copy.peer}"
     elif copy.record.cluster and not copy.record.since_ms:
@@ -150,12 +157,15 @@ def use(session: CommandSession, name: str, mkfs: bool, yes: bool) -> None:
     """Declare this host's copy of NAME the current one.
 
     For a new disk, run this once with --mkfs, on the host whose directory has the data. Both copies
-    must be blank. Without --mkfs, the command recovers from the loss of the current copy: it shows
-    which writes will be lost, and asks for confirmation.
+    must be blank. The import asks for confirmation if the peer's directory is much larger, or if
+    links lead to data outside the directory.
+
+    Without --mkfs, the command recovers from the loss of the current copy: it shows which writes
+    will be lost, and asks for confirmation.
     """
     with _changing(session, name) as (store, lock):
         if mkfs:
-            message = choosing.create(store, load(name), lock)
+            message = importing.create(store, load(name), lock, partial(_confirm, name, yes))
         else:
             message = choosing.use(store, load(name), partial(_confirm, name, yes))
     _print(session, name, message)

@@ -9,6 +9,7 @@ from raftd.findings import Finding, finding
 from raftd.node.admin.reports import ClusterStatus
 from raftd.workloads import disks
 from raftd.workloads.condition import Service
+from raftd.workloads.disk_rules import DISKLESS
 from raftd.workloads.disks import Disk
 
 
@@ -23,7 +24,9 @@ def findings(
         for unit, service in units.items()
         if any(disks.unit_of(name) in each.units for each in service.reports.values())
     ]
+    yield from _hardware(name, disk, status.node)
     yield from _setup(name, disk, status)
+    yield from _links(name, disk)
     if not users:
         cause = (
             f"no elected service uses this disk. Add RequiresMountsFor={disk.record.directory} to"
@@ -45,6 +48,32 @@ def _add(name: str, disk: Disk, device: str = "DEVICE") -> str:
     return join(["raftctl", "disks", "add", name, device, disk.record.directory])
 
 
+def _hardware(name: str, disk: Disk, node: str) -> Iterator[Finding]:
+    command, hosts = "journalctl -e -k", disk.record.hosts
+    for host, report in disk.reports.items():
+        peer, device = disk.record.peer_of(host), f"{report.path} on {host}"
+        if report.stalled and (report.view.primary or disk.listing(host).me):
+            advice = f"Do not power off {host}, because {peer} cannot take over. Repair the device"
+            if disk.is_current(peer) and not disk.reports[peer].stalled:
+                advice = f"Repair the device, or cut the power of {host} to fail over to {peer}"
+            cause = f"{device} has not completed any request for 30 s. {advice}"
+            yield finding("replica-stalled", name, cause, command, host, blocks=node in hosts)
+        if report.file_system_errors:
+            cause = (
+                f"ext4 has recorded errors on {disk.record.directory}. Back up the files, and"
+                """ follow "Check the file system" in disks.md in raftd's manual"""
+            )
+            yield finding("replica-corrupt", name, cause, command, host)
+        if report.resync_paused:
+            cause = f"block {report.bad_block} of {device} is unreadable"
+            cause = cause if report.bad_block >= 0 else f"{device} failed, and is being tested"
+            cause += (
+                f", so the resync to {peer} is paused. Back up the files now, and follow"
+                """ "Repair a bad sector" in disks.md in raftd's manual"""
+            )
+            yield finding("replica-unreadable", name, cause, command, host)
+
+
 def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
     for host in disk.record.hosts:
         if disk.state(host) == disks.ABSENT:
@@ -56,7 +85,9 @@ def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
     for host, report in disk.reports.items():
         if report.problem:
             cause = f"writes are not protected on {host}: {report.problem}"
-            yield finding("replica-setup", name, cause, _add(name, disk, report.device), host)
+            # The name of a device that is not attached may belong to another drive by now.
+            device = "DEVICE" if report.view.disk == DISKLESS else report.path
+            yield finding("replica-setup", name, cause, _add(name, disk, device), host)
     if len(disk.reports) == 2:
         (first, one), (second, other) = disk.reports.items()
         for owner, own, theirs in zip(disk.record.owners, one.ids, other.ids, strict=False):
@@ -68,6 +99,18 @@ def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
                 kind, _, account = owner.partition(" ")
                 command = join(["getent", "passwd" if kind == "user" else "group", account])
                 yield finding("replica-setup", name, cause, command, second)
+
+
+def _links(name: str, disk: Disk) -> Iterator[Finding]:
+    for host, report in disk.reports.items():
+        if report.outside_link:
+            cause = (
+                f"the data behind the link {report.outside_link} is not replicated. Move the data"
+                f" onto the disk, or accept this by listing the target in"
+                f" /etc/raftd/disks/{name}.links on both hosts"
+            )
+            command = f"systemctl restart {quote(f'raftd-replica@{name}')}"
+            yield finding("replica-setup", name, cause, command, host)
 
 
 def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:

@@ -15,11 +15,12 @@ from urllib.parse import urlsplit
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.base.plain_files import text_of
+from raftd.ha.base.plain_files import remove, text_of
 from raftd.ha.cluster import discovery
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import directory, drbd
 from raftd.ha.disk.copy import Copy
+from raftd.ha.disk.device_names import stable_name
 from raftd.ha.disk.devices import ID_PREFIX, check_blank_device, check_device
 from raftd.ha.disk.drbd import HEADER, Drbd, run
 from raftd.ha.disk.store import Store
@@ -67,6 +68,7 @@ def _add(store: Store, request: Request) -> Copy:
     mount = run("systemd-escape", "--path", "--suffix=mount", record.directory).strip()
     path = os.path.realpath(discovery.find(session.node, session.socket))
     copy = Copy(name, node, path, request.device, before.minor if before else minor, mount, record)
+    copy = copy._replace(stable_device=stable_name(request.device))
     _check_address(copy)
     if before is None:
         _check_directory(copy, others)
@@ -204,6 +206,7 @@ def _install(copy: Copy, before: Copy | None, *, is_blank: bool) -> None:
     if is_blank:
         resource.down()
         copy.unmark("abandoned", "diverged")
+        remove(copy.saved("unreadable"))
         resource.meta("create-md")
         resource.meta("write-dev-uuid", copy.record.id)
     elif before and before.peer != copy.peer and view.link not in {rules.DOWN, rules.STANDALONE}:
@@ -214,6 +217,9 @@ def _install(copy: Copy, before: Copy | None, *, is_blank: bool) -> None:
     if view.disk == rules.DISKLESS:
         resource.up()
     else:
-        resource.adm("adjust")
-    run("systemctl", "enable", "--now", f"raftd-replica@{copy.name}.service", timeout_s=120)
+        resource.adjust()
+    daemon = f"raftd-replica@{copy.name}.service"
+    if copy.is_resync_paused():  # A new daemon tests the device immediately.
+        run("systemctl", "try-restart", daemon, timeout_s=120)
+    run("systemctl", "enable", "--now", daemon, timeout_s=120)
     run("sync", "--file-system", directory.UNITS, timeout_s=None)

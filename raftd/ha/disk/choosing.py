@@ -1,4 +1,4 @@
-"""The administrator's decisions about this host's copy: `create`, `use`, `discard` and `remove`.
+"""The administrator's decisions about this host's copy: `use`, `discard` and `remove`.
 
 The caller holds the disk's lock. Each function returns a message, or raises Failure. It passes a
 description of what will be lost to `confirm`, which raises an exception unless the user agrees.
@@ -30,39 +30,6 @@ Confirm = Callable[[str], None]
 CONNECT_S = 30.0
 
 
-def create(store: Store, copy: Copy, lock: int) -> str:
-    """Import the directory into a blank disk.
-
-    The files go directly to the backing device, and DRBD declares it up to date only afterwards. An
-    interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
-    name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
-    not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
-    if copy.read_view().link == rules.DOWN:
-        drbd.up()
-    if not copy.read_view().has_data and not _connects(copy, store.clock):
-        refuse(
-            f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
-            f" and allow TCP port {copy.record.port} between the hosts"
-        )
-    record = store.read_for(copy)
-    if not (view := copy.read_view()).disk == view.peer_disk == rules.INCONSISTENT:
-        refuse(not_blank)
-    directory.check_unused(path)
-    size_bytes = copy.size_bytes()
-    drbd.down()
-    if not drbd.is_blank():
-        refuse(not_blank)
-    try:
-        directory.fill(copy, size_bytes, lock)
-    except Failure as failure:
-        raise Failure(f"cannot import {path}, which is unchanged: {failure}") from None
-    directory.check_unused(path)
-    drbd.up()
-    store.write_current(record._replace(owners=directory.owners(path)), copy.node)
-    _force(copy, store.clock)
-    return f"imported {path} into {name}; `raftctl disks` shows the progress of the initial sync"
-
-
 def use(store: Store, copy: Copy, confirm: Confirm) -> str:
     """Declare this copy current, although it may lack writes."""
     name, peer = copy.name, copy.peer
@@ -78,7 +45,7 @@ def use(store: Store, copy: Copy, confirm: Confirm) -> str:
     confirm(f"{loss} will be lost. Make sure that {peer} is powered off, or no longer uses {name}.")
     _check_usable(store, copy, record)  # The peer may have returned meanwhile.
     store.write_current(record, copy.node)
-    _force(copy, store.clock)
+    force(copy, store.clock)
     return f"the copy of {name} on {copy.node} is now the current one"
 
 
@@ -102,7 +69,7 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
         )
 
 
-def _force(copy: Copy, clock: Clock) -> None:
+def force(copy: Copy, clock: Clock) -> None:
     if not copy.read_view().primary:
         Drbd(copy).setup("primary", "--force")
         release.demote(copy, clock)
@@ -121,7 +88,7 @@ def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
     try:
         # DRBD forgets this flag after one connection, and when this host becomes primary.
         drbd.adm("connect", "--discard-my-data")
-        if not _connects(copy, store.clock):
+        if not connects(copy, store.clock):
             refuse(f"cannot connect to {peer}: check the replication link, and `journalctl -k`")
     finally:
         if copy.read_view().link == rules.CONNECTING:
@@ -134,7 +101,7 @@ def _check_discardable(store: Store, copy: Copy) -> None:
     if disk.listing(copy.node).me or view.primary:
         refuse(f"this copy of {copy.name} is current or in use: `raftctl disks` shows both copies")
     if view.disk == rules.DISKLESS:
-        refuse(f"{copy.device} is not attached: run `raftctl doctor`")
+        refuse(f"{copy.path} is not attached: run `raftctl doctor`")
     if not disk.is_current(copy.peer):
         refuse(
             f"this may be the only good copy, because the copy on {copy.peer}"
@@ -173,7 +140,7 @@ def remove(store: Store, confirm: Confirm) -> str:
     if copy is None:
         return f"removed {name} from {node}"
     _uninstall(copy)
-    return f"removed {name} from {node}; the files on {copy.device} were not erased"
+    return f"removed {name} from {node}; the files on {copy.path} were not erased"
 
 
 def _check_unneeded(copy: Copy) -> None:
@@ -191,9 +158,9 @@ def _uninstall(copy: Copy) -> None:
     drbd.down()
     if drbd.disk_id() == copy.record.id:
         drbd.meta("wipe-md")
-    copy.unmark("state", "diverged", "abandoned", "intact")
-    saved = f"{copies.SAVED}/{copy.name}"
-    for path in (drbd.file, f"{directory.UNITS}/{copy.mount}", f"{saved}.cleared", f"{saved}.json"):
+    copy.unmark("state", "diverged", "abandoned", "intact", "stalled")
+    saved = map(copy.saved, ("cleared", "links", "unreadable", "json"))
+    for path in (drbd.file, f"{directory.UNITS}/{copy.mount}", *saved):
         remove_file(path)
     with suppress(Failure):
         run("systemctl", "daemon-reload")
@@ -207,7 +174,7 @@ def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
     return Disk(record, reports, store.cluster), status["node"], members
 
 
-def _connects(copy: Copy, clock: Clock) -> bool:
+def connects(copy: Copy, clock: Clock) -> bool:
     end = clock.now() + CONNECT_S
     while copy.read_view().link == rules.CONNECTING and clock.now() < end:
         clock.sleep(0.2)

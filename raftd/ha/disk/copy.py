@@ -2,6 +2,10 @@
 
 /etc/raftd/disks/NAME.json      The fields of `Copy`, together with those of its record.
 /etc/raftd/disks/NAME.cleared   Exists once the files under the mount point have been moved aside.
+/etc/raftd/disks/NAME.links     The accepted targets of links that leave the disk, one per line.
+/etc/raftd/disks/NAME.unreadable  The device failed as the source of a resync. The file has the
+                                number of the first bad 4 KiB block, or -1 until that is known.
+/run/raftd-disk/NAME.stalled    The backing device seems to hang.
 /run/raftd-disk/NAME.state      For the agent: see `Files.disk` in raftd.ha.local.files.
 /run/raftd-disk/NAME.lock       Locked while a process changes DRBD's state.
 /run/raftd-disk/NAME.diverged   DRBD has detected a split-brain.
@@ -23,14 +27,14 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import numbers_in, remove, text_of
+from raftd.ha.base.plain_files import names_in, numbers_in, remove, text_of
 from raftd.ha.disk.clock import Clock
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disk_rules import View
 from raftd.workloads.disks import Record, decode_record
 from raftd.workloads.services import fields
 
-SAVED, RUN, STATUS = "/etc/raftd/disks", "/run/raftd-disk", "/proc/drbd"
+SAVED, RUN, STATUS, SYS = "/etc/raftd/disks", "/run/raftd-disk", "/proc/drbd", "/sys"
 _CONNECTED = ("Connected", "Sync", "StartingSync", "PausedSync", "WFBitMap", "WFSync", "Verify")
 
 
@@ -39,13 +43,20 @@ class Copy(NamedTuple):
     node: str = ""
     socket: str = ""
     device: str = ""
-    """The backing device."""
+    """The backing device, as the administrator specified it."""
     minor: int = -1
     mount: str = ""
     """The name of the mount unit."""
     record: Record = Record()
     """The record as of `disks add`, without the list of current copies. It is used if the record in
     the store has been lost."""
+    stable_device: str = ""
+    """The name that `device_names` has found for the device. raftd 0.4 did not save one."""
+
+    @property
+    def path(self) -> str:
+        """The most reliable name of the backing device."""
+        return self.stable_device or self.device
 
     @property
     def peer(self) -> str:
@@ -67,7 +78,26 @@ class Copy(NamedTuple):
         return int(found[1]) if found else -1
 
     def size_bytes(self) -> int:
-        return 512 * sum(numbers_in(f"/sys/block/drbd{self.minor}/size"))
+        return 512 * sum(numbers_in(f"{SYS}/block/drbd{self.minor}/size"))
+
+    def kernel_name(self) -> str:
+        """Return the name of the attached device, such as "sda1", or an empty string."""
+        return "".join(names_in(f"{SYS}/block/drbd{self.minor}/slaves"))
+
+    def counters(self) -> dict[str, int]:
+        return {name: int(value) for name, value in re.findall(r" (\w+):(\d+)", self._status())}
+
+    def unreadable_block(self) -> int | None:
+        return next(iter(numbers_in(self.saved("unreadable"))), None)
+
+    def is_resync_paused(self) -> bool:
+        """Return whether a connection would endanger this copy. A copy that is not up to date is
+        unusable without its peer, so it must connect regardless."""
+        view = self.read_view()
+        return view.is_good and not view.is_connected and self.unreadable_block() is not None
+
+    def saved(self, suffix: str) -> str:
+        return f"{SAVED}/{self.name}.{suffix}"
 
     def _status(self) -> str:
         return minors().get(self.minor, "")
@@ -85,13 +115,14 @@ class Copy(NamedTuple):
     def save(self) -> None:
         own = self._asdict()
         record = own.pop("record")._replace(cluster="", current=(), copies=self.record.hosts)
-        write_file(f"{SAVED}/{self.name}.json", json.dumps(own | record._asdict(), indent=1), 0o600)
+        write_file(self.saved("json"), json.dumps(own | record._asdict(), indent=1), 0o600)
 
 
 def find(name: str) -> Copy | None:
     """Return this host's copy, or None if its settings are missing or invalid."""
     text = text_of(f"{SAVED}/{name}.json")
     own, record = fields(Copy()._asdict(), text), decode_record(text)
+    own.setdefault("stable_device", "")
     is_complete = len(own) == len(Copy._fields) - 1 and own["name"] == name
     return Copy(**own, record=record) if record and is_complete else None
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.disk.copy import Copy
+from raftd.ha.disk.device_names import is_same, stable_name
 from raftd.ha.disk.drbd import Drbd, run
 from raftd.ha.systemd.processes import users_of
 from raftd.quantities import size
@@ -25,9 +26,10 @@ def check_device(copy: Copy, before: Copy | None, resources: str) -> str:
     """Return the id in the device's metadata, or an empty string if the device is blank."""
     device, view, real = copy.device, copy.read_view(), os.path.realpath(copy.device)
     if before is not None and view.disk != rules.DISKLESS:
-        if real != os.path.realpath(before.device):
+        attached = f"/dev/{name}" if (name := before.kernel_name()) else before.path
+        if not is_same(device, attached):
             refuse(
-                f"{copy.name} is attached to {before.device}: to replace that device, run"
+                f"{copy.name} is attached to {stable_name(attached)}: to replace that device, run"
                 f" `raftctl disks remove {copy.name}` first"
             )
         return before.record.id
@@ -46,11 +48,19 @@ def check_device(copy: Copy, before: Copy | None, resources: str) -> str:
     elif found:
         signatures.add("drbd")
     if signatures:
-        refuse(
-            f"{device} contains data ({', '.join(sorted(signatures))}): choose an empty device, or"
-            f" erase this one with `wipefs --all {device}` if you no longer need its data"
-        )
+        refuse(f"{device} contains data ({', '.join(sorted(signatures))}): {_advice(copy)}")
     return ""
+
+
+def _advice(copy: Copy) -> str:
+    """Help to find the right device. The rejected one may have anybody's data."""
+    rows = map(str.split, run("lsblk", "--raw", "--noheadings", "--output=PATH,UUID").splitlines())
+    if found := {stable_name(row[0]) for row in rows if row[1:] == [copy.record.id.lower()]}:
+        return (
+            f"the metadata of {copy.name} is on {' and '.join(sorted(found))}. Specify the original"
+            " device, and never a snapshot or a clone of it"
+        )
+    return "choose an empty device from `lsblk --fs`. Names such as /dev/sda can change at any boot"
 
 
 def _exclusive_size(device: str) -> int:

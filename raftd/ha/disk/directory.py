@@ -13,6 +13,7 @@ from pathlib import Path
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.plain_files import mounts, names_in
+from raftd.ha.disk import contents
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import HEADER, PROGRAM, run
@@ -60,6 +61,10 @@ def check_unused(path: str) -> None:
     refuse(f"{path} {reason}")
 
 
+def create(path: str) -> None:
+    Path(path).mkdir(parents=True, exist_ok=True)
+
+
 def write_unit(copy: Copy) -> None:
     unit = unit_of(copy.name)
     text = f"""{HEADER}
@@ -82,19 +87,17 @@ def fill(copy: Copy, size_bytes: int, lock: int) -> None:
     The children inherit `lock`, so the device stays detached even if this process is killed. The
     mount is in a namespace of its own, and disappears with them. Raises Failure."""
     source, target = copy.record.directory, f"{copies.RUN}/import"
-    for each in (source, target):
-        Path(each).mkdir(parents=True, exist_ok=True)
-    options = ("-q", "-F", "-t", "ext4", "-b", "4096", "-E", "nodiscard")
-    run("mke2fs", *options, copy.device, str(size_bytes // 4096), timeout_s=None, inherits=[lock])
-    script = ("sh", "-ec", _IMPORT, "sh", copy.device, source, target)
+    create(target)
+    options = ("-q", "-F", "-t", "ext4", "-b", "4096", "-E", "nodiscard", "-e", "remount-ro")
+    run("mke2fs", *options, copy.path, str(size_bytes // 4096), timeout_s=None, inherits=[lock])
+    script = ("sh", "-ec", _IMPORT, "sh", copy.path, source, target)
     run("unshare", "--mount", *script, timeout_s=None, inherits=[lock])
 
 
 def owners(path: str) -> tuple[str, ...]:
     """Return the names of the users and groups that own files in a directory."""
-    files = itertools.chain([Path(path)], Path(path).rglob("*"))
     found = set()
-    for uid, gid in {(each.st_uid, each.st_gid) for each in map(os.lstat, files)}:
+    for uid, gid in {(each.st_uid, each.st_gid) for _, each in contents.walk(path)}:
         with suppress(KeyError):
             found.add(f"user {pwd.getpwuid(uid).pw_name}")
         with suppress(KeyError):
@@ -105,7 +108,7 @@ def owners(path: str) -> tuple[str, ...]:
 def clear(copy: Copy) -> None:
     """Move the original files to DIRECTORY.before-raftd, once. A service that starts without the
     mount then finds an empty directory that belongs to root, instead of old data."""
-    path, done = Path(copy.record.directory), f"{copies.SAVED}/{copy.name}.cleared"
+    path, done = Path(copy.record.directory), copy.saved("cleared")
     if Path(done).exists():
         return
     if names_in(str(path)):

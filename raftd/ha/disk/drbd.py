@@ -14,9 +14,10 @@ from contextlib import suppress
 
 from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.base.plain_files import DRBD_MAJOR, text_of
+from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
+from raftd.workloads import disk_rules as rules
 
 PROGRAM = "/usr/lib/raftd/disk"
 RESOURCES = "/etc/drbd.d"
@@ -44,6 +45,9 @@ _REQUIRED = {
     },
 }
 """The guarantee depends on these options. The file repeats defaults to override `common`."""
+_KO_COUNT = "2"
+"""DRBD drops a peer whose device hangs after this many timeouts of 6 seconds."""
+_DEVICE = re.compile(r'(?m)^(\s*disk\s+)"?(/[^";]+)"?;')
 
 
 def run(*words: str, timeout_s: float | None = 30.0, inherits: Sequence[int] = ()) -> str:
@@ -85,6 +89,14 @@ def _claim(path: str) -> None:
             os.rename(new, path)  # noqa: PTH104
 
 
+def _has_common_ko_count() -> bool:
+    """Return whether an administrator has set ko-count for all resources. drbdadm cannot tell while
+    there is no resource, or while a file has an error."""
+    files = [each for each in names_in(RESOURCES) if each.endswith(".conf")]
+    texts = map(text_of, [f"{RESOURCES}/../drbd.conf", *(f"{RESOURCES}/{each}" for each in files)])
+    return any(re.search(r"(?m)^[^#\n]*\bko-count\b", each) for each in texts)
+
+
 class Drbd:
     """All methods raise Failure."""
 
@@ -100,7 +112,7 @@ class Drbd:
 
     def meta(self, *words: str) -> str:
         _claim(f"{LOCKS}/drbd-{DRBD_MAJOR}-{self._copy.minor}")
-        where = (str(self._copy.minor), "v08", self._copy.device, "internal")
+        where = (str(self._copy.minor), "v08", self._copy.path, "internal")
         return run("drbdmeta", "--force", *where, *words, timeout_s=300).strip()
 
     def disconnect(self) -> None:
@@ -120,13 +132,34 @@ class Drbd:
         with suppress(Failure):
             self.meta("check-resize")  # This moves the metadata if the device has grown.
         if self.disk_id() != copy.record.id:
-            raise Failure(f"{copy.device} is unreadable, or does not contain the disk {copy.name}")
+            raise Failure(f"{copy.path} is unreadable, or does not contain the disk {copy.name}")
+        text = text_of(self.file).rstrip()
+        if text != (new := _DEVICE.sub(lambda line: f'{line[1]}"{copy.path}";', text)):
+            copies.write_file(self.file, new, 0o600)
         run("drbdsetup", "new-resource", copy.name)
         run("drbdsetup", "new-minor", copy.name, str(copy.minor), "0")
         self.adm("attach")
         if was_abandoned:
             copy.mark("intact")
-        self.adm("adjust")
+        self.adjust()
+
+    def adjust(self) -> None:
+        """Apply the resource file, and connect unless the resync is paused."""
+        if self._copy.is_resync_paused():
+            self.adm("resource-options")
+            self.adm("disk-options")
+        else:
+            self.adm("adjust")
+
+    def limit_stalls(self) -> None:
+        """Add ko-count to a resource of raftd 0.4, and change nothing else."""
+        text = text_of(self.file).rstrip()
+        if text and "ko-count" not in text and not _has_common_ko_count():
+            if self._copy.read_view().link in {rules.CONNECTED, rules.CONNECTING}:
+                endpoints = map(":".join, self._endpoints())
+                run("drbdsetup", "net-options", *endpoints, f"--ko-count={_KO_COUNT}")
+            text = text.replace("  net {", f"  net {{\n    ko-count {_KO_COUNT};")
+            copies.write_file(self.file, text, 0o600)
 
     def disk_id(self) -> str:
         """Return the device UUID, or an empty string if there is no valid metadata."""
@@ -156,9 +189,13 @@ class Drbd:
     def write_file(self) -> None:
         copy = self._copy
         own, peer = map(" ".join, self._endpoints())
-        device = {"device": f"minor {copy.minor}", "disk": f'"{copy.device}"'}
+        # `drbdadm adjust` would detach a device that is attached by another of its names.
+        shown = run("drbdsetup", "show", copy.name) if copy.kernel_name() else ""
+        path = attached[2] if (attached := _DEVICE.search(shown)) else copy.path
+        device = {"device": f"minor {copy.minor}", "disk": f'"{path}"'}
         device["meta-disk"] = "internal"
         timeouts = {"ping-int": "1", "ping-timeout": "30", "connect-int": "2"}
+        timeouts |= {} if _has_common_ko_count() else {"ko-count": _KO_COUNT}
         secret = {"cram-hmac-alg": "sha256", "shared-secret": f'"{copy.record.secret}"'}
         sections = _REQUIRED | {
             "disk": _REQUIRED["disk"] | {"c-min-rate": "10M", "c-fill-target": "1M"},

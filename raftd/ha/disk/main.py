@@ -7,10 +7,12 @@ Writes stall while a handler runs, so each action imports only what it needs.
 
 from __future__ import annotations
 
+import os
 import sys
 import syslog
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.disk.clock import Clock
@@ -20,7 +22,7 @@ from raftd.workloads import disk_rules as rules
 
 _FAILED, _PEER_IS_OUTDATED = 1, 4
 """Every failure must exit with 1. DRBD resumes I/O if fence-peer exits with 3, 4, 5 or 7."""
-_FENCE_S, _RESYNC_S, _PROMOTE_S = 8.0, 3.0, 20.0
+_FENCE_S, _RESYNC_S, _PROMOTE_S, _LINKS_S = 8.0, 3.0, 20.0, 5.0
 
 
 def main(words: Sequence[str]) -> int:
@@ -33,6 +35,7 @@ def main(words: Sequence[str]) -> int:
         "promote": _promote,
         "demote": _demote,
         "replica": _replica,
+        "links": _links,
     }
     if len(words) != 2 or words[0] not in actions:
         print(f"usage: disk {'|'.join(actions)} NAME", file=sys.stderr)
@@ -64,7 +67,13 @@ def _retry(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None
 
 def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
     store = Store.of(copy, clock)
-    _retry(clock, seconds, lambda: store.decide(copy, rule)[0])
+
+    def is_allowed() -> bool:
+        if copy.is_marked("stalled"):
+            raise Failure("a device that hangs must not have the only current copy")
+        return store.decide(copy, rule)[0]
+
+    _retry(clock, seconds, is_allowed)
 
 
 def _promote(copy: Copy, clock: Clock) -> None:
@@ -93,6 +102,16 @@ def _demote(copy: Copy, clock: Clock) -> None:
     from raftd.ha.disk.release import demote
 
     demote(copy, clock)
+
+
+def _links(copy: Copy, clock: Clock) -> None:
+    """Print a link to data outside the disk. The search is short, because it delays an unmount."""
+    from raftd.ha.disk.contents import outside_links, walk
+
+    os.setpriority(os.PRIO_PROCESS, 0, 0)
+    end = clock.now() + _LINKS_S
+    files = takewhile(lambda _: clock.now() < end, walk(copy.record.directory))
+    print(" -> ".join(next(outside_links(copy, files), ())))
 
 
 def _replica(copy: Copy, clock: Clock) -> None:

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
+from raftd.ha.disk import namespaces
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import Drbd, run
@@ -37,10 +38,18 @@ def demote(copy: Copy, clock: Clock) -> None:
                 raise
             kill_users(DRBD_MAJOR, copy.minor)
             clock.sleep(0.1)
-            for device, directory in reversed(mounts()):
-                if device == f"{DRBD_MAJOR}:{copy.minor}":
-                    with suppress(Failure):  # Any user can lock the table that umount would update.
-                        run("umount", "--no-mtab", "--recursive", directory, timeout_s=10)
+            _unmount(copy)
+
+
+def _unmount(copy: Copy) -> None:
+    """Unmount the disk on the host, or in other namespaces if the host no longer has it."""
+    device = f"{DRBD_MAJOR}:{copy.minor}"
+    directories = [directory for each, directory in mounts() if each == device]
+    for each in reversed(directories):
+        with suppress(Failure):  # Any user can lock the table that umount would update.
+            run("umount", "--no-mtab", "--recursive", each, timeout_s=10)
+    if not directories:
+        namespaces.evict(device, copy.record.directory, _kill)
 
 
 def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:
@@ -94,7 +103,11 @@ def kill_users(major: int, minor: int) -> None:
         while found := [p for p in set(names_in("/proc")) - done if p.isdecimal() and uses(p)]:
             done.update(found)
             for pid in found:
-                program = text_of(f"/proc/{pid}/comm").strip()
-                with suppress(OSError):
-                    os.kill(int(pid), signal.SIGKILL)
-                    print(f"<4>killed {program!a} (process {pid}), which used the disk", flush=True)
+                _kill(pid)
+
+
+def _kill(pid: str) -> None:
+    program = text_of(f"/proc/{pid}/comm").strip()
+    with suppress(OSError):
+        os.kill(int(pid), signal.SIGKILL)
+        print(f"<4>killed {program!a} (process {pid}), which used the disk", flush=True)

@@ -18,7 +18,9 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.encoding import wire
 from raftd.ha.disk import directory, release
 from raftd.ha.disk.copy import Copy, find, locked
+from raftd.ha.disk.device_names import is_same, stable_name
 from raftd.ha.disk.drbd import Drbd, run
+from raftd.ha.disk.monitor import Monitor
 from raftd.ha.disk.store import Store
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
@@ -62,6 +64,7 @@ class Replica:
         """The earliest time for the next run of each periodic task and each repair."""
         self._backoff_s = RETRY_S
         self._errors: dict[str, str] = {}
+        self._monitor = Monitor(self._clock)
 
     def run(self) -> None:
         for name in _NEEDED_LATER:
@@ -88,10 +91,17 @@ class Replica:
             record = self._store.decide(copy, rules.relist)[1]
             self._disk = Disk(record, {}, self._store.cluster)
             listing = self._disk.listing(copy.node)
+        view, is_waiting = copy.read_view(), False
+        with self._trying("watch the backing device"):
+            is_waiting = self._monitor.is_waiting(copy, view)
+            self._monitor.guard_resync(copy, view)
         with self._trying("change DRBD's state"):
-            # A list from before a promotion must not stop the new primary.
-            if (view := copy.read_view()).primary == was_primary:
+            # A list from before a promotion must not stop the new primary. On a device that hangs,
+            # a repair would block this daemon, and a forced detach could crash the kernel.
+            if view.primary == was_primary and not is_waiting:
                 self._repair(listing, view)
+                if not copy.stable_device and view.disk != rules.DISKLESS and not view.frozen:
+                    self._upgrade()
         with self._trying("clear the mount point"):
             if not view.primary and (view.has_data or view.is_peer_good):
                 directory.clear(copy)
@@ -151,13 +161,22 @@ class Replica:
         elif repair is Repair.ATTACH and self._is_due(repair, RETRY_S):
             drbd.up()
         elif repair is Repair.CONNECT and self._is_due(repair, RETRY_S):
-            if not copy.is_marked("diverged") or (listing is not None and listing.me):
+            is_listed = listing is not None and listing.me
+            if not (copy.is_resync_paused() if is_listed else copy.is_marked("diverged")):
                 drbd.adm("connect")
         elif now >= self._frozen_at + FENCE_AGAIN_S and self._is_due(repair, FENCE_AGAIN_S):
             if view.link == rules.STANDALONE:
                 drbd.adm("connect")
             drbd.disconnect()
             drbd.adm("connect")
+
+    def _upgrade(self) -> None:
+        """Update the files of a disk that raftd 0.4 has added, without detaching it."""
+        with locked(self._copy.name, self._clock, 0):
+            if (copy := find(self._copy.name)) and (name := copy.kernel_name()):
+                Drbd(copy).limit_stalls()
+                device = copy.device if is_same(copy.device, f"/dev/{name}") else f"/dev/{name}"
+                copy._replace(stable_device=stable_name(device)).save()
 
     def _is_stopped(self) -> bool:
         """Return whether raftd-disk@ is not running. systemd is asked only to confirm that."""
@@ -195,7 +214,12 @@ class Replica:
         if self._is_due("progress", RETRY_S) or view != report.view:
             report = report._replace(percent=copy.resync_percent(), size_bytes=copy.size_bytes())
         diverged = copy.is_marked("diverged")
-        self._report = report._replace(view=view, device=copy.device, diverged=diverged)
+        device = copy.device if is_same(copy.device, copy.path) else copy.path
+        report = report._replace(
+            view=view, device=device, stable_device=copy.path, diverged=diverged
+        )
+        is_blank = not (view.has_data or view.is_peer_good or view.primary)
+        self._report = self._monitor.complete(report, copy, is_blank=is_blank)
 
     def _report_to_agent(self) -> None:
         copy, disk = self._copy, self._disk._replace(reports={self._copy.node: self._report})

@@ -5,6 +5,7 @@ again. A run can therefore be interrupted and resumed. Scenarios that are named 
 """
 
 import argparse
+import ctypes
 import hashlib
 import os
 import shutil
@@ -12,15 +13,18 @@ import sys
 import tempfile
 import time
 from contextlib import closing
+from multiprocessing import Process
 from pathlib import Path
 
-from tests.hosts.disks import guest, life_cycle  # noqa: F401 - it registers its scenarios
+from tests.compatibility.upgrade.history import FIFTH
+from tests.hosts.disks import guest, hardware, upgrade  # noqa: F401 - they register scenarios
 from tests.hosts.disks.lab import Lab, note
 from tests.hosts.disks.random_faults import BATCH, run_batch
 from tests.hosts.disks.scenarios import SCENARIOS
-from tests.hosts.package import debian
+from tests.hosts.package import debian, earlier
 
 RESULTS = Path("build/disks")
+_CLONE_NEWNET = 0x40000000
 
 
 def run_scenario(lab, name):
@@ -53,10 +57,7 @@ def parse():
 
 def main():
     options = parse()
-    if "RAFTD_ISOLATED" not in os.environ:
-        guest.system(options.suite)  # This needs the network.
-        os.environ["RAFTD_ISOLATED"] = "1"
-        os.execvp("unshare", ["unshare", "--net", *sys.orig_argv])
+    guest.system(options.suite)  # This needs the network.
     package, end = Path(os.environ[debian.PACKAGE]), time.monotonic() + options.minutes * 60
     RESULTS.mkdir(parents=True, exist_ok=True)
     passed = RESULTS / f"{options.suite}-{hashlib.sha256(package.read_bytes()).hexdigest()[:12]}"
@@ -68,20 +69,31 @@ def main():
     left = [
         each for each in steps if each in options.only or each not in passed.read_text().split()
     ]
-    if left:
-        run(options.suite, package, left, passed, end)
+    before = len(passed.read_text().split())
+    for group in ([e for e in left if e != "upgrade"], [e for e in left if e == "upgrade"]):
+        if group and time.monotonic() < end:
+            installed = earlier.package_of(FIFTH) if "upgrade" in group else None
+            arguments = (options.suite, package, installed, group, passed, end)
+            (process := Process(target=run, args=arguments)).start()
+            process.join()
+            if process.exitcode:
+                return 1
+    left = set(left) - set(passed.read_text().split()[before:])
     note(f"{len(steps) - len(left)} of {len(steps)} steps have passed on {options.suite}")
     return "The time is over: run the same command again to resume." if left else 0
 
 
-def run(suite, package, left, passed, end):
-    """Run steps until the time `end`, and move each one from the list `left` to the file."""
+def run(suite, package, installed, left, passed, end):
+    """Run steps in a new lab until the time `end`, and record each one in the file `passed`."""
+    assert ctypes.CDLL(None).unshare(_CLONE_NEWNET) == 0
     with tempfile.TemporaryDirectory(prefix="raftd-disks-", dir="/var/tmp") as directory:
-        guest.build(suite, package, Path(directory))
+        guest.build(suite, package, Path(directory), installed)
         with closing(Lab(Path(directory), suite)) as lab:
             try:
+                if installed:
+                    lab.ignored |= {"versions-mixed", "replica-setup"}
                 lab.boot()
-                lab.create_disk()
+                lab.create_disk(f"$(realpath {guest.MAIN})" if installed else guest.MAIN)
                 while left and time.monotonic() < end:
                     run_scenario(lab, left[0])
                     passed.write_text(f"{passed.read_text()}{left.pop(0)}\n")

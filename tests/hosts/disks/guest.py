@@ -4,6 +4,7 @@ A guest has three networks, and a shell on port 23. nbdkit serves its data disks
 write-back cache, so a power cut loses every write that has not been flushed.
 """
 
+import json
 import re
 import shlex
 import signal
@@ -17,6 +18,7 @@ from tests.support.waiting import wait_until
 NETWORKS = {"raft": "192.0.2", "drbd": "198.51.100", "control": "203.0.113"}
 DISKS = {"main": "64M", "spare": "256M"}
 MAIN, SPARE = (f"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_{name}" for name in DISKS)
+_SCSI = "$(dirname $(grep -l main /sys/class/scsi_disk/*/device/vpd_pg83))"
 _PACKAGES = (
     *("udev", "kmod", "iproute2", "busybox-static", "drbd-utils", "e2fsprogs", "postgresql"),
     *("linux-image-amd64", "tiny-initramfs", "nfs-kernel-server"),
@@ -65,8 +67,9 @@ def system(suite):
     return debian.system(suite, *_PACKAGES)
 
 
-def build(suite, package, directory):
-    with debian.installed(system(suite), package) as tree:
+def build(suite, package, directory, installed=None):
+    """The image has `package` as /root/raftd.deb. Another package may be `installed`."""
+    with debian.installed(system(suite), installed or package) as tree:
         words = ["sh", "-ec", _BUILD, "sh", tree, package, " ".join(NETWORKS.values())]
         subprocess.run(words, cwd=directory, check=True)
 
@@ -105,21 +108,25 @@ class Guest:
     def is_on(self):
         return bool(self._processes) and self._processes[0].poll() is None
 
-    def power_on(self):
+    def power_on(self, drives=DISKS):
+        """The kernel names the drives /dev/sda and /dev/sdb in the order of `drives`."""
         self.power_off()
         here, number = self._directory, self.number
         options = (
             "-nodefaults -display none -m 1024 -kernel ../vmlinuz -initrd ../initrd -serial stdio"
             " -drive file=root.img,format=raw,if=virtio,cache=unsafe -device virtio-scsi-pci"
+            " -qmp unix:qmp,server=on,wait=off"
         )
-        for name in DISKS:
-            for suffix in ("sock", "pid"):
+        for name in drives:
+            for suffix in ("sock", "pid", "pause"):
                 (here / f"{name}.{suffix}").unlink(missing_ok=True)
-            server = f"nbdkit -f -U {name}.sock -P {name}.pid --filter=cache file {name}.img"
-            self._processes.append(spawn(here, "nbdkit.log", *server.split(), "cache=writeback"))
+            server = f"nbdkit -f -U {name}.sock -P {name}.pid --filter=pause --filter=cache"
+            server += f" file {name}.img cache=writeback pause-control={name}.pause"
+            self._processes.append(spawn(here, "nbdkit.log", *server.split()))
             wait_until((here / f"{name}.pid").exists, "nbdkit listens")
-            options += f" -drive id={name},file=nbd:unix:{name}.sock,format=raw,if=none"
-            options += f" -device scsi-hd,drive={name}"
+            options += f" -blockdev nbd,node-name={name}0,server.type=unix,server.path={name}.sock"
+            options += f" -blockdev raw,node-name={name},file={name}0"
+            options += f" -device scsi-hd,drive={name},device_id={name}"
         for index, name in enumerate(NETWORKS):
             options += f" -netdev tap,id={name},ifname={name}{number},script=no,downscript=no"
             options += f" -device virtio-net-pci,netdev={name},mac=02:00:00:00:0{index}:0{number}"
@@ -162,9 +169,35 @@ class Guest:
 
     def set_disk(self, state):
         """Make the main disk fail with "offline", and recover with "running"."""
-        self.sh(
-            f"echo {state} >/sys/bus/scsi/devices/$(cd /sys/class/scsi_disk; ls -d *:0:0)/state"
+        self.sh(f"echo {state} >{_SCSI}/state")
+
+    def hang_disk(self, hangs=True):
+        """Make the main disk stop responding, without any error or timeout."""
+        self.sh(f"echo 3600 >{_SCSI}/timeout")
+        with self._connect("main.pause") as control:
+            control.sendall(b"p" if hangs else b"r")
+            assert control.recv(1) == (b"P" if hangs else b"R")
+
+    def set_bad_sector(self, sector):
+        """Make all reads of one sector of the main disk fail. None repairs the sector."""
+        rule = {"event": "none", "iotype": "read", "errno": 5, "sector": sector}
+        bad = {"driver": "blkdebug", "node-name": "bad", "image": "main0", "inject-error": [rule]}
+        main = {"driver": "raw", "node-name": "main", "file": "bad" if sector else "main0"}
+        reopen, delete = ("reopen", {"options": [main]}), ("del", {"node-name": "bad"})
+        steps = [("add", bad), reopen] if sector else [reopen, delete]
+        with self._connect("qmp") as monitor, monitor.makefile() as lines:
+            replies = (each for each in map(json.loads, lines) if {"return", "error"} & {*each})
+            for name, values in ("qmp_capabilities", {}), *((f"blockdev-{n}", v) for n, v in steps):
+                monitor.sendall(json.dumps({"execute": name, "arguments": values}).encode())
+                assert (reply := next(replies)) == {"return": {}}, reply
+
+    def _connect(self, name):
+        connection = socket.socket(socket.AF_UNIX)
+        connection.settimeout(60)
+        wait_until(
+            lambda: not connection.connect_ex(str(self._directory / name)), f"{name} listens"
         )
+        return connection
 
     def attempt(self, script, seconds=180):
         """Return a script's exit status and output. The status is None if there is no response."""

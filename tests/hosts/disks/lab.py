@@ -22,6 +22,7 @@ from tests.support.waiting import wait_until
 
 BIN = Path(sys.executable).parent
 ADD = f"raftctl --timeout 20 disks add log {MAIN} /srv/log"
+_OF_EMULATION = ("elections-frequent", "clock-wrong", "disk-slow", "disk-low", "leader-degraded")
 _WRITER = """
 import itertools, os, socket, sys, time
 file = os.open(sys.argv[1], os.O_RDWR)
@@ -62,6 +63,7 @@ class Lab:
         ip("address add 192.0.2.3/24 dev raft")
         ip("address add 203.0.113.100/24 dev control")
         self.guests = [Guest(number, directory) for number in (1, 2)]
+        self.ignored = {*_OF_EMULATION}
         self.acknowledged = []
         """The arrival time and the line of each acknowledged write."""
         threading.Thread(target=self._observe, daemon=True).start()
@@ -95,11 +97,12 @@ class Lab:
         guest.write("/opt/writer", _WRITER)
         guest.write("/etc/systemd/system/writer.service", UNIT.format("/srv/log"))
 
-    def create_disk(self):
+    def create_disk(self, device=MAIN):
+        add = ADD.replace(MAIN, device)
         first, second = self.guests
         first.sh(f"mkdir -p /srv/log; {ALLOCATE.format('/srv/log')}")
-        first.sh(f"{ADD} --peer node2 --address 198.51.100.1 --peer-address 198.51.100.2")
-        second.sh(ADD)
+        first.sh(f"{add} --peer node2 --address 198.51.100.1 --peer-address 198.51.100.2")
+        second.sh(add)
         first.sh("raftctl disks use log --mkfs")
         self.both("systemctl enable --now raftd-elect@writer; sync")
 
@@ -115,14 +118,13 @@ class Lab:
         return done.stdout + done.stderr
 
     def findings(self):
-        """Return the cause of each finding by its code, except those that emulation causes."""
+        """Return the cause of each finding by its code, except the `ignored` ones."""
         try:
             with BlockingConnection(self._socket, 10) as connection:
                 found = connection.call("io.raftd.Node.GetStatus")["status"]["findings"]
         except CallFailed as error:
             return {"no-response": str(error)}
-        ignored = {"elections-frequent", "clock-wrong", "disk-slow", "disk-low", "leader-degraded"}
-        return {each["code"]: each["cause"] for each in found if each["code"] not in ignored}
+        return {each["code"]: each["cause"] for each in found if each["code"] not in self.ignored}
 
     def await_finding(self, code, text=""):
         until(lambda: any(text in v for k, v in self.findings().items() if k == code), (code, text))
@@ -183,16 +185,19 @@ class Lab:
         stored = set(guest.sh(script).split())
         return [line for _, line in expected if line not in stored]
 
+    def gaps(self, since, longer_s=1.5):
+        """Describe the periods without an acknowledged write."""
+        return [
+            f"{end - start:.1f} s ({'stall' if one[0] == other[0] else 'failover'})"
+            for (start, one), (end, other) in itertools.pairwise(self.acknowledged)
+            if end > since and end - start > longer_s
+        ]
+
     def verify(self, since):
         """Remove the faults, and check that the cluster recovers with all acknowledged writes."""
         self.restore()
         self.settle()
-        lost = self.lost()
-        gaps = [
-            f"{end - start:.1f} s ({'stall' if one[0] == other[0] else 'failover'})"
-            for (start, one), (end, other) in itertools.pairwise(self.acknowledged)
-            if end > since and end - start > 1.5
-        ]
+        lost, gaps = self.lost(), self.gaps(since)
         note(f"  {len(self.acknowledged)} acknowledged, {len(lost)} lost; gaps: {', '.join(gaps)}")
         assert not lost, f"acknowledged writes are lost: {lost[:10]}"
 

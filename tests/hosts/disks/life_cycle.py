@@ -83,14 +83,18 @@ def import_grow_remove(lab, a, b):
     lab.both(f"losetup -d {_LOOP}; userdel shopper; rm -r /root/loop /srv/a-b*; sync")
 
 
-@scenario
-def replace_disk(lab, a, b):
-    """The peer's device is replaced. During the resync, the primary is partitioned."""
+def erase_device(lab, b):
     b.set_disk("offline")
     lab.await_state(b, "failed")
     b.sh("systemctl stop raftd-replica@log")
     b.set_disk("running")
     b.sh(f"dd if=/dev/zero of={MAIN} bs=1M count=64 conv=fsync")
+
+
+@scenario
+def replace_disk(lab, a, b):
+    """The peer's device is replaced. During the resync, the primary is partitioned."""
+    erase_device(lab, b)
     lab.both(f"sed -i.old 's/disk {{/& c-max-rate 1M;/' {_COMMON}")
     a.sh("drbdadm adjust log")
     b.sh(ADD)

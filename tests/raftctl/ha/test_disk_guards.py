@@ -74,6 +74,13 @@ def test_add_leaves_existing_data_and_resources_alone(refusal, host, device, out
     assert reason in refusal(f"{ADD} --port 7788")
 
 
+def test_add_points_to_the_right_device_instead_of_erasing_the_wrong_one(refusal, host):
+    host.arrange(DISKLESS)
+    host.outputs |= {"wipefs": "ext4", "lsblk": f"/dev/y \n/dev/z {RECORD.id}"}
+    assert "the metadata of shop is on /dev/z." in refusal()
+    assert "wipefs" not in refusal()
+
+
 def test_add_needs_a_large_and_unused_device(refusal, device, monkeypatch):
     os.truncate(device, 16 << 20)
     assert "is too small" in refusal()
@@ -132,7 +139,7 @@ def test_a_command_is_refused_in_an_unsafe_state(refusal, host, words, state, re
 def test_an_inconsistent_copy_that_has_had_data_is_not_formatted(refusal, host):
     host.arrange(BLANK._replace(link=rules.CONNECTED, peer_disk=rules.INCONSISTENT), ())
     host.outputs["get-gi"] = "1234"
-    assert "already has data" in refusal("use shop --mkfs")
+    assert "already has data" in refusal("use shop --mkfs --yes")
 
 
 def test_use_refuses_while_a_listed_peer_runs_without_a_report(refusal, host):

@@ -41,6 +41,17 @@ def test_a_disk_is_healthy_only_with_evidence_of_two_current_copies():
     assert codes == {"service-down", "replica-stale", "replica-diverged", "replica-setup"}
 
 
+@pytest.mark.parametrize("current", [BOTH, BOTH[:1]])
+@pytest.mark.parametrize("peer", [None, disks.Report(IN_SYNC), disks.Report(IN_SYNC, stalled=True)])
+def test_a_power_cut_is_suggested_only_if_the_peer_can_take_over(current, peer):
+    own = disks.Report(IN_SYNC._replace(primary=True), stalled=True, file_system_errors=1)
+    reports = ({"node2": peer} if peer else {}) | {"node1": own}
+    found = examine(disks.Disk(RECORD._replace(current=current), reports))
+    assert found["replica-stalled"].severity == found["replica-corrupt"].severity == "critical"
+    can_take_over = current == BOTH and peer == disks.Report(IN_SYNC)
+    assert ("cut the power" in found["replica-stalled"].cause) == can_take_over
+
+
 _WORDS = st.text(max_size=3) | st.integers() | st.none() | st.sampled_from(BOTH)
 _FIELDS = st.sampled_from(disks.Record._fields + disks.Report._fields + IN_SYNC._fields)
 

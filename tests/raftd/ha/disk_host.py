@@ -7,10 +7,11 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.worker import Worker
 from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.cluster.session import Session
 from raftd.ha.disk import copy as copies
-from raftd.ha.disk import directory, drbd, release
+from raftd.ha.disk import device_names, directory, drbd, release
 from raftd.ha.local import files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -70,13 +71,13 @@ class DiskHost:
             if seen is not None:
                 self.put(f"raftd/replicas/shop/{node}", disks.encode(disks.Report(seen, 41)))
 
-    def show(self, view):
+    def show(self, view, counters="dw:0 dr:0 lo:0 pe:0"):
         link = {rules.CONNECTED: "Connected", rules.CONNECTING: "WFConnection"}.get(view.link)
         role, io = "Primary" if view.primary else "Secondary", "s" if view.frozen else "r"
         (self.top / "drbd").write_text(
             "version: 8.4.11 (api:1/proto:86-101)\n 0: cs:Unconfigured\n\n"
             f"100: cs:{link or 'StandAlone'} ro:{role}/Unknown ds:{view.disk}/{view.peer_disk}"
-            f" {'C' if link else ' '} {io}-----\n    ns:0 nr:0 dw:0 dr:0 al:0 oos:0\n"
+            f" {'C' if link else ' '} {io}-----\n    ns:0 nr:0 {counters} oos:0\n"
         )
 
     def put(self, key, value):
@@ -131,12 +132,16 @@ def host(tmp_path):
         patch.setattr(copies, "RUN", str(tmp_path / "run/raftd-disk"))
         for module, name in (copies, "SAVED"), (drbd, "RESOURCES"), (directory, "UNITS"):
             patch.setattr(module, name, str(tmp_path / name))
+        patch.setattr(copies, "SYS", str(tmp_path / "sys"))
+        patch.setattr(device_names, "DEV", str(tmp_path / "dev"))
+        patch.setattr(Worker, "submit", lambda _, work: work())
         patch.setattr(drbd, "LOCKS", str(tmp_path))
         patch.setattr(files, "TOP", str(tmp_path))
         patch.setattr(Session, "call", fake.call)
         patch.setattr(subprocess, "Popen", fake.start)
         patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
         patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
+        patch.setattr(directory, "create", lambda _: None)
         patch.setattr(directory, "users_of", lambda _: [])
         patch.setattr(directory, "owners", lambda _: ())
         for entry_point in ("raftd.ha.disk.main", "raftctl.commands.ha.disks"):

@@ -1,0 +1,106 @@
+"""`create`: the import of a directory into a blank disk, by `raftctl disks use --mkfs`."""
+
+from __future__ import annotations
+
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.base.formats import size
+from raftd.ha.base.plain_files import text_of
+from raftd.ha.disk import contents, directory
+from raftd.ha.disk.choosing import Confirm, connects, force
+from raftd.ha.disk.copy import Copy, write_file
+from raftd.ha.disk.drbd import Drbd
+from raftd.ha.disk.store import Store
+from raftd.ha.disk.survey import survey
+from raftd.workloads import disk_rules as rules
+from raftd.workloads.disks import MEASURING
+
+_MEASURE_S = 120.0
+"""How long the import waits for the size of the peer's directory."""
+_MOST_LINKS = 5
+
+
+def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
+    """Import the directory, and return a message. The caller holds `lock`. Raises Failure.
+
+    The files go directly to the backing device, and DRBD declares it up to date only afterwards. An
+    interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
+    name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
+    not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
+    if copy.read_view().link == rules.DOWN:
+        drbd.up()
+    if not copy.read_view().has_data and not connects(copy, store.clock):
+        refuse(
+            f"cannot verify that the copy on {copy.peer} is blank: run `raftctl disks add` there,"
+            f" and allow TCP port {copy.record.port} between the hosts"
+        )
+    record = store.read_for(copy)
+    if not (view := copy.read_view()).disk == view.peer_disk == rules.INCONSISTENT:
+        refuse(not_blank)
+    _check_unused(path)
+    directory.create(path)
+    links = dict(contents.outside_links(copy, contents.walk(path)))
+    if doubts := _doubt_about_host(store, copy) + _doubt_about_links(links):
+        confirm(doubts.strip())
+    size_bytes, before = copy.size_bytes(), contents.fingerprint(path)
+    drbd.down()
+    if not drbd.is_blank():
+        refuse(not_blank)
+    try:
+        directory.fill(copy, size_bytes, lock)
+    except Failure as failure:
+        _check_unchanged(path, before)
+        raise Failure(f"cannot import {path}, which is unchanged: {failure}") from None
+    drbd.up()
+    record = record._replace(owners=directory.owners(path))
+    _check_unchanged(path, before)
+    store.write_current(record, copy.node)
+    force(copy, store.clock)
+    if links:
+        accepted = {*text_of(copy.saved("links")).splitlines(), *links.values()}
+        write_file(copy.saved("links"), "\n".join(sorted(accepted)))
+    return f"imported {path} into {name}; `raftctl disks` shows the progress of the initial sync"
+
+
+def _check_unused(path: str) -> None:
+    directory.check_unused(path)
+    for file, user in contents.mapped_files(path):
+        refuse(f"{file!r} is mapped into the memory of {user}: stop that program, and try again")
+
+
+def _check_unchanged(path: str, fingerprint: int) -> None:
+    _check_unused(path)
+    if contents.fingerprint(path) != fingerprint:
+        refuse(
+            f"{contents.last_changed(path)!r} changed during the import, so the disk is still"
+            f" blank: stop every service and job that writes to {path}, and try again"
+        )
+
+
+def _doubt_about_host(store: Store, copy: Copy) -> str:
+    """Return a warning if the peer is more likely to have the data. Both directories may have
+    files, because installing a database server creates an empty database."""
+    path, peer = copy.record.directory, copy.peer
+    own, end = contents.size_bytes(path), store.clock.now() + _MEASURE_S
+    advice = f"If {peer} has the service's data, run this command there instead. "
+    while (theirs := _size_on_peer(store, copy)) == MEASURING:
+        if store.clock.now() >= end:
+            return f"The replica daemon on {peer} has not reported the size of {path}. {advice}"
+        store.clock.sleep(1)
+    if theirs > (own and own * 1.5 + 65536):
+        return f"{path} contains {size(own)} on this host, but {size(theirs)} on {peer}. {advice}"
+    return ""
+
+
+def _size_on_peer(store: Store, copy: Copy) -> int:
+    disk = survey(store.session)[0].get(copy.name)
+    report = disk and disk.reports.get(copy.peer)
+    return report.directory_bytes if report else MEASURING
+
+
+def _doubt_about_links(links: dict[str, str]) -> str:
+    shown = ", ".join(map(" -> ".join, sorted(links.items())[:_MOST_LINKS]))
+    more = f" and {len(links) - _MOST_LINKS} more" if len(links) > _MOST_LINKS else ""
+    return shown and (
+        f"The data behind these links will not be replicated: {shown}{more}. If the service needs"
+        " that data after a failover, move it into the directory first."
+    )

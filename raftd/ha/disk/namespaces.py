@@ -1,0 +1,66 @@
+"""`evict`: removes a disk's mounts from other mount namespaces, where they prevent a demotion."""
+
+# ruff: noqa: PTH102, PTH106, PTH115, PTH116 - each move would wait for pathlib
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import names_in, text_of
+from raftd.ha.disk.drbd import run
+
+# nsenter would run the namespace's own umount as root, which the namespace's owner can replace.
+_UNMOUNT = """import ctypes, os, sys
+libc, MNT_DETACH, UMOUNT_NOFOLLOW = ctypes.CDLL(None), 2, 8
+if libc.setns(os.open(sys.argv[1], os.O_RDONLY), 0) == 0:
+    libc.umount2(sys.argv[2].encode(), MNT_DETACH | UMOUNT_NOFOLLOW)
+os._exit(0)"""
+
+
+def evict(device: str, directory: str, kill: Callable[[str], None]) -> None:
+    """Call this after the host has unmounted `device` ("major:minor") from `directory`.
+
+    A namespace that merely inherited the host's mount loses it. The processes of any other
+    namespace are killed, because their later writes would silently go to another file system."""
+    for pids, is_inherited in _namespaces(device, directory):
+        for pid in () if is_inherited else pids:
+            kill(pid)
+    # Deleting a mount point unmounts it everywhere. Unlike umount, this also works in a namespace
+    # that has no process, or that belongs to an unprivileged user.
+    with suppress(OSError):
+        mode = os.stat(directory).st_mode
+        os.rmdir(directory)
+        os.mkdir(directory, mode)
+    for pids, is_inherited in _namespaces(device, directory):
+        with suppress(Failure):
+            if is_inherited:
+                namespace = f"/proc/{pids[0]}/ns/mnt"
+                run(sys.executable, "-ISc", _UNMOUNT, namespace, directory, timeout_s=10)
+        if any(each[0] == device for each in _mounts(pids[0])):
+            for pid in pids:
+                kill(pid)
+
+
+def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]:
+    """Yield the processes of each other namespace with the device, and whether it has only a copy
+    of the host's mount. A container may have a volume at the same path, but has another root."""
+    found: dict[str, list[str]] = {}
+    for pid in filter(str.isdecimal, names_in("/proc")):
+        with suppress(OSError):
+            found.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
+    roots = {each for each in _mounts("self") if each[2] == "/"}
+    for pids in found.values():
+        if {"1", str(os.getpid())}.isdisjoint(pids):
+            mounts = _mounts(pids[0])
+            if own := [each for each in mounts if each[0] == device]:
+                yield pids, own == [(device, "/", directory)] and not roots.isdisjoint(mounts)
+
+
+def _mounts(pid: str) -> list[tuple[str, ...]]:
+    """Return the device, the mounted subdirectory and the mount point of a process's mounts."""
+    lines = text_of(f"/proc/{pid}/mountinfo").split("\n")
+    return [tuple(each.split(" ")[2:5]) for each in lines if each]

@@ -1,0 +1,44 @@
+"""The rolling upgrade. It has a lab of its own, in which raftd 0.4.0 has created the disk."""
+
+from tests.hosts.disks.guest import MAIN
+from tests.hosts.disks.lab import ADD, until
+from tests.hosts.disks.mistakes import swap_drives
+from tests.hosts.disks.scenarios import scenario
+
+
+def _install(lab, guest):
+    """Upgrade one host. Neither the service nor DRBD's state may change on either host."""
+    read_pid = "systemctl show -P MainPID writer"
+    pids = lab.both(f"dmesg --clear; {read_pid}")
+    guest.sh(f"dpkg -i /root/raftd.deb; sync; systemctl restart raftd@{guest.name}", seconds=600)
+    until(lambda: guest.succeeds(f"grep {MAIN} /etc/raftd/disks/log.json"), "the name is saved")
+    guest.sh("drbdsetup show log | grep -E 'ko-count\\s+2;'; drbdadm adjust log")
+    lab.await_write()
+    guest.sh("systemctl reload raftd-elect@writer; sync")
+    assert lab.both(read_pid) == pids
+    assert not any(lab.both("dmesg | grep -E '(disk|conn)\\(' || true"))
+
+
+def _fail_over(lab, old, new):
+    lab.await_state(new, "current")
+    lab.await_write(old)
+    old.cut("raft", "drbd")
+    lab.await_write(new)
+    assert not lab.lost()
+    old.heal()
+    until(lambda: new.succeeds("grep ds:UpToDate/UpToDate /proc/drbd"), "the resync has finished")
+
+
+@scenario
+def upgrade(lab, a, b):
+    """The service fails over in each direction while the versions differ."""
+    lab.both("raftctl --version | grep 0.4.0; drbdsetup show log | grep /dev/sd")
+    _install(lab, b)
+    _fail_over(lab, a, b)
+    _fail_over(lab, b, a)
+    lab.await_state(b, "current")
+    _install(lab, a)
+    lab.ignored -= {"versions-mixed", "replica-setup"}
+    assert "disk(" not in a.sh(f"{ADD}; dmesg")
+    lab.settle()
+    swap_drives(b)
