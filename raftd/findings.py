@@ -52,6 +52,7 @@ CODES = {
     "limits-mixed": Kind(),
     "replica-diverged": Kind(),
     "replica-unreadable": Kind(),
+    "replica-nfs": Kind(),
     "replica-setup": Kind(),
     "replica-stale": Kind(blocks_reboot=True),
     "service-slow": Kind(),

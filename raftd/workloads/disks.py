@@ -68,6 +68,10 @@ class Report(NamedTuple):
     """What is wrong with DRBD's configuration."""
     ids: tuple[str, ...] = ()
     """This host's numeric id for each of `Record.owners`."""
+    nfs_problem: str = ""
+    """How an NFS export of the disk deviates from docs/nfs.md."""
+    nfs_identity: tuple[str, ...] = ()
+    """Checksums of the exports and of the NFS settings that the hosts must share, if known."""
     stable_device: str = ""
     stalled: bool = False
     """The backing device has pending requests, and has completed none for 30 seconds."""

@@ -27,6 +27,7 @@ def findings(
     yield from _hardware(name, disk, status.node)
     yield from _setup(name, disk, status)
     yield from _links(name, disk)
+    yield from _nfs(name, disk)
     if not users:
         cause = (
             f"no elected service uses this disk. Add RequiresMountsFor={disk.record.directory} to"
@@ -111,6 +112,17 @@ def _links(name: str, disk: Disk) -> Iterator[Finding]:
             )
             command = f"systemctl restart {quote(f'raftd-replica@{name}')}"
             yield finding("replica-setup", name, cause, command, host)
+
+
+def _nfs(name: str, disk: Disk) -> Iterator[Finding]:
+    causes = [f"on {host}, {r.nfs_problem}" for host, r in disk.reports.items() if r.nfs_problem]
+    identities = [each.nfs_identity for each in disk.reports.values()]
+    for what, *values in zip(("exports", "scope, port or storagedir"), *identities, strict=False):
+        if values[:1] != values[-1:]:
+            causes.append(f"{' and '.join(disk.reports)} differ in their {what}")
+    if causes:
+        command = "less /usr/share/doc/raftd/docs/nfs.md"
+        yield finding("replica-nfs", name, f"NFS cannot fail over safely: {causes[0]}", command)
 
 
 def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:

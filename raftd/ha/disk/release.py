@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
-from raftd.ha.disk import namespaces
+from raftd.ha.disk import namespaces, nfs
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import Drbd, run
@@ -28,6 +28,7 @@ def demote(copy: Copy, clock: Clock) -> None:
     for attempt in range(1, _ATTEMPTS + 1):
         view = copy.read_view()
         if not view.primary:
+            nfs.finish(copy)
             return
         if view.frozen:
             raise Failure("I/O is frozen: the replica daemon will release the disk")
@@ -38,6 +39,7 @@ def demote(copy: Copy, clock: Clock) -> None:
                 raise
             kill_users(DRBD_MAJOR, copy.minor)
             clock.sleep(0.1)
+            nfs.evict(copy, attempt)
             _unmount(copy)
 
 
@@ -60,6 +62,7 @@ def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:
     def kill() -> None:
         kill_set()
         kill_users(DRBD_MAJOR, copy.minor)
+        nfs.silence(copy)
 
     def disconnect() -> None:
         if copy.read_view().link != rules.STANDALONE:

@@ -16,7 +16,7 @@ from importlib import import_module
 from raftd.client.protocol import KV, LEASES
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.encoding import wire
-from raftd.ha.disk import directory, release
+from raftd.ha.disk import directory, nfs, nfs_review, release
 from raftd.ha.disk.copy import Copy, find, locked
 from raftd.ha.disk.device_names import is_same, stable_name
 from raftd.ha.disk.drbd import Drbd, run
@@ -105,6 +105,8 @@ class Replica:
         with self._trying("clear the mount point"):
             if not view.primary and (view.has_data or view.is_peer_good):
                 directory.clear(copy)
+        with self._trying("examine the NFS server"):
+            self._examine_nfs()
         with self._trying("report the state"):
             self._examine()
             self._report_to_agent()
@@ -220,6 +222,13 @@ class Replica:
         )
         is_blank = not (view.has_data or view.is_peer_good or view.primary)
         self._report = self._monitor.complete(report, copy, is_blank=is_blank)
+
+    def _examine_nfs(self) -> None:
+        nfs.watch(self._copy)
+        interval_s = RETRY_S if self._report.nfs_problem else CHECK_S
+        if self._is_due("nfs", interval_s) and not self._copy.read_view().frozen:
+            problem, identity = nfs_review.review(self._copy)
+            self._report = self._report._replace(nfs_problem=problem, nfs_identity=identity)
 
     def _report_to_agent(self) -> None:
         copy, disk = self._copy, self._disk._replace(reports={self._copy.node: self._report})

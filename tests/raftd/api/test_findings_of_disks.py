@@ -52,6 +52,23 @@ def test_a_power_cut_is_suggested_only_if_the_peer_can_take_over(current, peer):
     assert ("cut the power" in found["replica-stalled"].cause) == can_take_over
 
 
+@pytest.mark.parametrize(
+    ("problem", "identity", "text"),
+    [
+        ("", ("1", "2"), None),
+        ("", (), None),  # an earlier release
+        ("", ("", ""), "node1 and node2 differ in their exports"),
+        ("", ("1", "3"), "differ in their scope"),
+        ("NFSv3 is enabled", ("1", "3"), "on node2, NFSv3 is enabled"),
+    ],
+)
+def test_the_nfs_servers_of_both_hosts_are_compared(problem, identity, text):
+    first = disks.Report(IN_SYNC, nfs_identity=("1", "2"))
+    second = disks.Report(IN_SYNC, nfs_problem=problem, nfs_identity=identity)
+    found = examine(disks.Disk(RECORD, {"node1": first, "node2": second}))
+    assert text in found["replica-nfs"].cause if text else not found
+
+
 _WORDS = st.text(max_size=3) | st.integers() | st.none() | st.sampled_from(BOTH)
 _FIELDS = st.sampled_from(disks.Record._fields + disks.Report._fields + IN_SYNC._fields)
 

@@ -11,7 +11,7 @@ from raftd.ha.base.worker import Worker
 from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.cluster.session import Session
 from raftd.ha.disk import copy as copies
-from raftd.ha.disk import device_names, directory, drbd, release
+from raftd.ha.disk import device_names, directory, drbd, nfs, release
 from raftd.ha.local import files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -137,6 +137,7 @@ def host(tmp_path):
         patch.setattr(Worker, "submit", lambda _, work: work())
         patch.setattr(drbd, "LOCKS", str(tmp_path))
         patch.setattr(files, "TOP", str(tmp_path))
+        patch.setattr(nfs, "TOP", str(tmp_path))
         patch.setattr(Session, "call", fake.call)
         patch.setattr(subprocess, "Popen", fake.start)
         patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))

@@ -1,0 +1,78 @@
+"""`review`: compares this host's NFS exports of a disk with the setup in docs/nfs.md."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.programs import run
+from raftd.ha.disk import nfs
+from raftd.ha.disk.copy import Copy, find
+from raftd.ha.local import settings as unit_settings
+from raftd.ha.local.files import Files
+from raftd.ha.systemd.unit import DISK, ip_of
+
+_TRACKER = "nfsdcld.service"
+
+
+def review(copy: Copy) -> tuple[str, tuple[str, ...]]:
+    """Return the values of `Report.nfs_problem` and `Report.nfs_identity`."""
+    if not Path(f"{nfs.TOP}/usr/sbin/exportfs").exists() or not nfs.exports(copy):
+        return "", ("", "")
+    try:
+        settings = nfs.settings()
+        problem = next(_problems(copy, settings), "")
+    except Failure as failure:
+        return f"the server cannot be checked: {failure}", ()
+    own = [tuple(each) for each in nfs.configured() if each.reaches(copy.record.directory)]
+    shared = [settings.get(each) for each in ("nfsd.scope", "nfsd.port", "nfsdcld.storagedir")]
+    return problem, tuple(f"{zlib.crc32(ascii(each).encode()):x}" for each in (own, shared))
+
+
+def _problems(copy: Copy, settings: Mapping[str, str]) -> Iterator[str]:
+    """Yield the deviations. Each check assumes that the earlier ones have passed."""
+    files, state = Files(""), settings.get("nfsdcld.storagedir", "/var/lib/nfs/nfsdcld")
+    for path, _, options in nfs.exports(copy):
+        if "async" in options:
+            yield f"{path} is exported with async, which loses acknowledged writes"
+        if nfs.is_inside(copy.record.directory, path) or nfs.is_inside(state, path):
+            yield f"the export {path} must be a subdirectory of the disk without the server's state"
+        if not {each for each in options if each.startswith("fsid=")} - {"fsid=0", "fsid=root"}:
+            yield f"the export {path} needs a nonzero fsid"
+    if not (names := {*files.sets_with(copy.mount)} & {*files.sets_with(nfs.SERVER)}):
+        yield "nfs-server is not elected together with this disk"
+    units = {each.name for each in files.members(min(names))}
+    yield from _network_problems(copy, settings, units)
+    yield from _lock_problems(settings, state, units)
+    if unit_settings.load(min(names)).check is None:
+        yield "no health check watches the server's threads"
+
+
+def _network_problems(copy: Copy, settings: Mapping[str, str], units: set[str]) -> Iterator[str]:
+    addresses = {each.strip() for each in settings.get("nfsd.host", "*").split(",")}
+    for kind, port in sorted(nfs.ports(copy)):
+        if kind != "tcp":
+            yield f"the server uses {kind}, so raftd could not end a freeze of the disk"
+        addresses.update(nfs.sockets(port, "state", "listening"))
+    if others := addresses - set(map(ip_of, units)):
+        yield f"the server listens on {min(others)}, which is not a floating address of its set"
+
+
+def _lock_problems(settings: Mapping[str, str], state: str, units: set[str]) -> Iterator[str]:
+    if settings.get("nfsd.vers3", "y").lower() not in nfs.OFF:
+        yield "NFSv3 is enabled, and its locks do not fail over"
+    disks = [find(e[len(DISK) :].removesuffix(".service")) for e in units if e.startswith(DISK)]
+    if not any(nfs.is_inside(state, each.record.directory) for each in disks if each):
+        yield f"nfsdcld keeps its state in {state}, which is not on a replicated disk of the set"
+    if _TRACKER not in units or not {*_show(_TRACKER, "Requires").split()} & units:
+        yield "nfsdcld needs PartOf=nfs-server.service and RequiresMountsFor= for its state"
+    # Debian 12 ignores the setting. Debian 13 applies it, and starts the server with nfsdctl.
+    start = _show(nfs.SERVER, "ExecStart")
+    if not settings.get("nfsd.scope") or not ("unshare" in start or "nfsdctl" in start):
+        yield "the server has no shared scope, so clients lose their locks in a failover"
+
+
+def _show(unit: str, name: str) -> str:
+    return run("systemctl", "show", "-P", name, unit)
