@@ -12,7 +12,7 @@ import click
 from raftctl.output.command_session import CommandSession
 from raftd.client.protocol import KV, LEASES, NODE
 from raftd.ha.base.failure import Failure
-from raftd.workloads.keys import DISKS, JOBS, SERVICES
+from raftd.workloads.keys import DISK_USERS, DISKS, JOBS, SERVICES
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -70,6 +70,13 @@ def complete_disks(
 ) -> list[CompletionItem]:
     """Return the names of the replicated disks."""
     return _completed(ctx, start, _disks)
+
+
+def complete_disk_users(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the names of the units that are recorded as using a replicated disk."""
+    return _completed(ctx, start, _disk_users)
 
 
 def complete_recorded_units(
@@ -164,6 +171,10 @@ def _jobs(session: CommandSession, start: str) -> list[str]:
 
 def _disks(session: CommandSession, start: str) -> list[str]:
     return [key.removeprefix(DISKS) for key in _keys(session, DISKS + start)]
+
+
+def _disk_users(session: CommandSession, start: str) -> list[str]:
+    return [key.split("/")[2] for key in _keys(session, DISK_USERS + start)]
 
 
 def _recorded_units(session: CommandSession, start: str) -> list[str]:

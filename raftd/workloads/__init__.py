@@ -10,6 +10,7 @@ This package does no IO, reads no clock, and needs only the standard library.
     preferences   preferred hosts and failback
     disks         the records of replicated disks, and the state of each copy
     disk_rules    which copy of a replicated disk may be used
+    disk_users    which replicated disks a service must not start without
     jobs          the runs of `raftctl once`
     reboots       the turn to reboot
     clocks        the time on which a majority of the members agree

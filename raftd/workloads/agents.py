@@ -87,6 +87,10 @@ class Report(NamedTuple):
     failed_jobs: tuple[str, ...] = ()
     """The one-shot side jobs whose last run has failed."""
     notify_failure: str = ""
+    disks: tuple[str, ...] = ()
+    """The replicated disks in the set, including those that do not start with it."""
+    checks_disks: bool = False
+    """False for an agent of raftd 0.4.0 or earlier, which ignores raftd.workloads.disk_users."""
 
     @property
     def values(self) -> dict[str, str]:

@@ -14,6 +14,8 @@ HOLDERS = "raftd/holders/"
 """The value is the node that most recently began to start the set."""
 FLAPS = "raftd/flaps/"
 """See `flaps_of`."""
+DISK_USERS = "raftd/disk-users/"
+"""See `disks_of`."""
 HOLDS = "raftd/holds/"
 MOVES = "raftd/moves/"
 """The value is the node that should run the unit next. An administrator's request has no lease. A
@@ -46,6 +48,11 @@ def report_of(unit: str, lease: int) -> str:
     """Return the key of the report of the agent with this lease. Without the suffix, the key would
     be a claim for a lock, and a standby would count as a holder."""
     return f"{AGENTS}{unit}/{lease:x}.json"
+
+
+def disks_of(unit: str) -> str:
+    """Return the prefix of the keys for the replicated disks that a unit uses."""
+    return f"{DISK_USERS}{unit}/"
 
 
 def flaps_of(unit: str) -> str:

@@ -15,18 +15,24 @@ import click
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
-from raftctl.parsing.completion import complete_disks, complete_files, complete_members
+from raftctl.parsing.completion import (
+    complete_disk_users,
+    complete_disks,
+    complete_files,
+    complete_members,
+)
 from raftctl.parsing.options import Group, pass_session
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.disk import adding, choosing, importing
+from raftd.ha.disk import adding, choosing, importing, separating
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import load, locked
 from raftd.ha.disk.directory import check_path
 from raftd.ha.disk.store import Store
 from raftd.ha.disk.survey import survey
+from raftd.ha.systemd.unit import elected_name
 from raftd.workloads.disks import CURRENT, SYNCING, Disk, Report
 
 _HEADS = [*map(Column, ("DISK", "NODE", "ROLE", "STATE", "SIZE", "DEVICE", "DIRECTORY"))]
@@ -199,6 +205,26 @@ def remove(session: CommandSession, name: str, yes: bool) -> None:
     """
     with _changing(session, name) as (store, _):
         message = choosing.remove(store, partial(_confirm, name, yes))
+    _print(session, name, message)
+
+
+@disks.command(examples="raftctl disks separate shop app")
+@_NAME
+@click.argument("unit", shell_complete=complete_disk_users)
+@_YES
+@pass_session
+def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
+    """Allow UNIT to start without the disk NAME.
+
+    No host starts a service without a disk that the service has used. This command ends that
+    protection on all hosts, and keeps the disk and its data. First run `raftctl units remove UNIT`
+    on each host, and delete any RequiresMountsFor= for the disk that you wrote yourself.
+
+    The exit status is 5 if UNIT is not recorded as using the disk, and 6 if a host may still use
+    the disk for UNIT.
+    """
+    with _changing(session, name) as (store, _):
+        message = separating.separate(store, elected_name(unit), partial(_confirm, name, yes))
     _print(session, name, message)
 
 

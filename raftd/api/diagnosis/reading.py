@@ -41,6 +41,8 @@ class Workloads(NamedTuple):
     damaged: list[str]
     """Job and reboot keys whose values cannot be decoded."""
     disks: dict[str, Disk]
+    disk_users: set[str]
+    """The keys below DISK_USERS, without that prefix."""
 
 
 class WorkloadReader:
@@ -63,7 +65,8 @@ class WorkloadReader:
         self._boots, records = await self._below_each(keys.BOOTS, keys.DISKS)
         units, runs = await self._units(failovers=failovers), await self._jobs()
         turn, disks = await self._turn(), await self._disks(records) if records else {}
-        return Workloads(units, runs, self._boots, turn, self._damaged, disks)
+        users = set(await self._below(keys.DISK_USERS) if records else ())
+        return Workloads(units, runs, self._boots, turn, self._damaged, disks, users)
 
     async def _disks(self, records: Mapping[str, Item]) -> dict[str, Disk]:
         both = (records, await self._below(keys.REPLICAS))

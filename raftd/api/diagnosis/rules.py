@@ -8,12 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
-from raftd.api.diagnosis import disks, services
+from raftd.api.diagnosis import disk_users, disks, services
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.admin.reports import ClusterStatus
 from raftd.quantities import duration
 from raftd.workloads import jobs, reboots
+from raftd.workloads.disks import unit_of
 from raftd.workloads.jobs import SUCCESS, Run, Sighting
 from raftd.workloads.keys import JOBS, REBOOT
 
@@ -22,10 +23,17 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
     """Yield the findings about all workloads. `own_ms` is the time on this node's clock."""
     for name, disk in workloads.disks.items():  # first, because they explain an outage best
         yield from disks.findings(name, disk, workloads.units, status)
+    now_ms = services.agreed_ms(status, own_ms)
     for unit, service in workloads.units.items():
         yield from services.findings(unit, service, status, own_ms)
+        used = [
+            name
+            for name in workloads.disks
+            if f"{unit}/{name}" in workloads.disk_users
+            or any(unit_of(name) in each.units for each in service.reports.values())
+        ]
+        yield from disk_users.findings(unit, service, used, now_ms)
     yield from services.unused_files(workloads.units)
-    now_ms = services.agreed_ms(status, own_ms)
     for job, run in workloads.jobs.items():
         lost = jobs.why_lost(run, _sighting(run, workloads, status))
         yield from _job(job, run._replace(lost=lost), now_ms)

@@ -17,7 +17,7 @@ from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
-from raftd.ha.systemd.unit_set import is_ip_lock
+from raftd.ha.systemd.unit_set import disks_in, is_ip_lock
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, Candidate
 from raftd.workloads.status import Status
 
@@ -76,7 +76,7 @@ class HolderStates:
         self._heeds_rank = not agent.tenure.may_be_running
         self._poll()
         blocked_at = self._host.now() + BLOCKED_S
-        while not (self._is_eligible() and self._claim_locks()):
+        while not (self._is_eligible() and self._claim_locks() and self._has_its_disks()):
             if self._host.now() >= blocked_at:
                 self._yield_to_last_resort()
             self._tick()
@@ -104,6 +104,25 @@ class HolderStates:
         elif self._host.now() >= agent.eligibility.rests_until:
             return True
         self._queue_status = ""
+        return False
+
+    def _has_its_disks(self) -> bool:
+        """Return whether no unit would start without the service's disks, or on a disk that is not
+        recorded. A set that is partly running waits, because it must not be stopped for this."""
+        agent, runner = self._agent, self._agent.runner
+        if agent.is_running and runner.is_up:
+            return True
+        if disks_in(runner.members) and runner.has_lost_a_mount(self._tick):
+            agent.warn(agent.find_set(self._tick).refusal)
+        try:
+            if agent.blockers.disks.confirm():
+                return runner.further_locks == self._claimed
+            reason = agent.blockers.disks.vetoes[0]
+        except CallFailed as error:
+            reason = f"cannot read or write the record of its disks: {error}"
+        self._host.report_status(f"not starting {self._name}: {reason}")
+        if agent.is_running:
+            agent.watch(self._tick)
         return False
 
     def _yield_to_last_resort(self) -> None:

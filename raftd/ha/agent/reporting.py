@@ -22,6 +22,7 @@ from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
 from raftd.ha.systemd.unit import ip_of
+from raftd.ha.systemd.unit_set import disks_in
 from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
@@ -99,6 +100,8 @@ class Reporting:
             boot=self._boot,
             unprotected=runner.external.problems,
             kills_slices=True,
+            disks=tuple(disks_in(runner.members)),
+            checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
         )
         report = self._with_review(report, runner)

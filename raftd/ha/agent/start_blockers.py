@@ -16,6 +16,7 @@ from contextlib import suppress
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.required_disks import RequiredDisks
 from raftd.ha.base.background import Examination
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -77,6 +78,7 @@ class StartBlockers:
         """The required mounts, except those of replicated disks."""
         self.foreign_disks: set[str] = set()
         """The units through which the set uses DRBD resources that raftd does not manage."""
+        self.disks = RequiredDisks(runner, queue)
         self.forget()
 
     def forget(self) -> None:
@@ -104,6 +106,9 @@ class StartBlockers:
             else taken
         )
         vetoes = [*vetoes, *(text for state, text in self._copies() if state != "current")]
+        if not hurries or self.disks.vetoes:
+            self.disks.poll(self._host.now())
+        vetoes += self.disks.vetoes
         self.veto = next(iter(vetoes), "")
         advice = "a floating address must be one that no host has"
         self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None

@@ -2,16 +2,23 @@
 
 The rules are in raftd.workloads.disk_rules. This package applies them on one host.
 
-    main       the program for DRBD's handlers, raftd-disk@ and raftd-replica@
-    replica    the replica daemon: attaches, reconnects, reports, and resolves frozen I/O
-    release    kills the users of a disk, and unmounts or abandons it
-    store      reads and writes the record
-    survey     reads the records of all disks
-    clock      the time, for all of these modules
-    copy       this host's settings and runtime files, and DRBD's state
-    drbd       DRBD's commands, metadata and resource file
-    directory  the mount point: its unit, and the import of its files
-    devices    the checks of a backing device
-    adding     `raftctl disks add`
-    choosing   `raftctl disks use`, `discard` and `remove`
+    main          the program for DRBD's handlers, raftd-disk@ and raftd-replica@
+    replica       the replica daemon: attaches, reconnects, reports, and resolves frozen I/O
+    monitor       watches the backing device and the files for the replica daemon
+    release       kills the users of a disk, and unmounts or abandons it
+    namespaces    removes a disk's mounts from other mount namespaces
+    store         reads and writes the record
+    survey        reads the records of all disks
+    users         records which services use a disk
+    clock         the time, for all of these modules
+    copy          this host's settings and runtime files, and DRBD's state
+    drbd          DRBD's commands, metadata and resource file
+    directory     the mount point: its unit, and the import of its files
+    contents      examines the files of a data directory
+    devices       the checks of a backing device
+    device_names  stable names for backing devices
+    adding        `raftctl disks add`
+    importing     `raftctl disks use --mkfs`
+    separating    `raftctl disks separate`
+    choosing      `raftctl disks use`, `discard` and `remove`
 """

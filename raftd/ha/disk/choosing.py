@@ -15,7 +15,7 @@ from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.formats import moment
 from raftd.ha.base.plain_files import remove as remove_file
 from raftd.ha.disk import copy as copies
-from raftd.ha.disk import directory, release
+from raftd.ha.disk import directory, release, separating
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.ha.disk.drbd import Drbd, run
@@ -132,6 +132,8 @@ def remove(store: Store, confirm: Confirm) -> str:
     confirm(f"{node} will no longer have a copy of {name}. Its DRBD metadata will be erased.")
     if copy is not None:
         run("systemctl", "disable", "--now", f"raftd-replica@{name}.service", timeout_s=120)
+    if record and not others:
+        separating.forget(store)
     if record and others and may_be_newest:
         store.write_current(record._replace(copies=tuple(others)), *current)
     elif record:

@@ -18,6 +18,7 @@ from raftd.ha.systemd.unit_set import (
     comparable,
     external_slices,
     further_locks,
+    is_replicated,
     mount_users,
 )
 
@@ -69,7 +70,7 @@ class Runner:
         """The parts that exited cleanly right after the start: see HELPER_S."""
         self._started_at = 0.0
         self._former: list[SetUnit] = []
-        """The addresses that no longer belong to the set, but remain members until they stop."""
+        """The addresses and disks that have left the set, but remain members until they stop."""
         self._daemons: dict[str, str] = {}
         """The invocation IDs of units that have a daemon, but would stay active without it. That is
         how systemd runs init scripts."""
@@ -100,10 +101,10 @@ class Runner:
         while True:
             others = {**saved.others, **unsaved_sets(graph, files)}
             verdict = validate_set(graph, self._name, others, fences=self.fences)
-            members, former = verdict.members, []
-            if not is_first:
-                members = members or saved.members
-                former = self._still_running(members, graph, others)
+            members = verdict.members if is_first else verdict.members or saved.members
+            former = self._still_running(members, graph, others)
+            if is_first:
+                former = [each for each in former if members and each.role == "mount"]
             members = members + former
             users = mount_users(graph, members)
             if saved.save(wait, members, users):
@@ -126,10 +127,24 @@ class Runner:
         return verdict.tolerated(is_enabled=saved.is_enabled)
 
     def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
-        """Return the addresses that were removed from the unit's file but are still running."""
+        """Return the addresses and replicated disks that were removed from the unit's file but
+        are still running. No other host can use them until they have stopped here."""
         known = {each.name for some in (members, *others.values()) for each in some}
-        former = [m for m in self.members if m.role == "address" and m.name not in known]
+        former = [m for m in self.members if m.name not in known]
+        former = [
+            m
+            for m in former
+            if m.role == "address" or (m.role == "mount" and is_replicated(graph[m.name]))
+        ]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
+
+    def has_lost_a_mount(self, wait: Wait) -> bool:
+        """Return whether no member requires one of the mounts any more. systemd reads the edited
+        file of an inactive unit even without a reload, so `is_outdated` cannot tell."""
+        self.update(wait)
+        started = [each for each in self.members if each.starts]
+        pulled = {name for each in started for name in self._pulls(each)}
+        return any(each.role == "mount" and each.name not in pulled for each in started)
 
     # ---- starting and watching
 

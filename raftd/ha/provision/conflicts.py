@@ -31,9 +31,9 @@ from raftd.ha.local.files import Files
 from raftd.ha.provision.plan import Plan, agent_unit, check_overlap
 from raftd.ha.provision.request import wanted_by
 from raftd.ha.systemd.unit import ADDRESS, ip_of, unescaped
-from raftd.ha.systemd.unit_set import lock_names
-from raftd.workloads import agents, services
-from raftd.workloads.keys import AGENTS
+from raftd.ha.systemd.unit_set import disks_in, lock_names
+from raftd.workloads import agents, disk_users, services
+from raftd.workloads.keys import AGENTS, disks_of
 
 _RESOLVE_S = 2.0
 
@@ -43,6 +43,8 @@ def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bo
     name, files = plan.unit, Files(plan.unit)
     if files.hold():
         refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
+    for disk in disk_users.lacking(below(session, disks_of(name)), disks_in(plan.members)):
+        refuse(f"{name} could not start on this host: {disk_users.advice(name, disk)}")
     taken = [(root, root) for root in survey.units(session)]
     for key, value in below(session, AGENTS).items():
         taken += [(key.rpartition("/")[0], each) for each in agents.decode(value).units]

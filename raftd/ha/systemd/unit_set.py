@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from raftd.ha.systemd.unit import ADDRESS, AGENT, DISK, TRIGGERS, Unit, address_of
+from raftd.ha.systemd.unit import ADDRESS, AGENT, DISK, TRIGGERS, Unit, address_of, disk_of
+from raftd.workloads.disk_users import AT_START, ON_DEMAND
 
 ALIAS = "Alias="
 """The hint with this prefix and a name lists the units that have that name as an alias."""
@@ -171,9 +172,14 @@ def _is_storage(name: str) -> bool:
     return name.endswith(_MOUNTS) or name.startswith(DISK)
 
 
-def _is_replicated(unit: Unit) -> bool:
+def is_replicated(unit: Unit) -> bool:
     """Return whether the unit must stop here before another host can use its disk."""
     return any(each.startswith(DISK) for each in (unit.id, *unit.requires))
+
+
+def disks_in(members: Iterable[SetUnit]) -> dict[str, str]:
+    """Return the names of a set's replicated disks, and when each is mounted."""
+    return {d: AT_START if m.starts else ON_DEMAND for m in members if (d := disk_of(m.name))}
 
 
 def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
@@ -192,7 +198,7 @@ def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
         found = {
             each
             for each in found
-            if _is_replicated(graph[each]) or not graph.starts_at_boot(each, members)
+            if is_replicated(graph[each]) or not graph.starts_at_boot(each, members)
         }
         mounts |= found
     return mounts
@@ -204,7 +210,7 @@ def _mounts(
     mounts = needed_mounts(graph, members)
 
     def is_shared(name: str) -> bool:
-        if _is_replicated(graph[name]):
+        if is_replicated(graph[name]):
             return False
         users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
         return any(each in others or not (fences or graph[each].has_ended) for each in users)

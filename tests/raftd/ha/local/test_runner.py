@@ -56,7 +56,8 @@ def find_set(monkeypatch, systemd, *, fences=False):
     host.load_spared, host.script = lambda _: {}, lambda _: ""
     running = runner.Runner(APP, host, files, fences=fences)
     running.refresh(nothing)
-    return running, start_blockers.StartBlockers(running, None, host, files)
+    queue = SimpleNamespace(unit=APP, page=lambda _: SimpleNamespace(items=()))
+    return running, start_blockers.StartBlockers(running, queue, host, files)
 
 
 @pytest.mark.parametrize("seed", range(12))
