@@ -144,10 +144,10 @@ class Drbd:
         self.adjust()
 
     def adjust(self) -> None:
-        """Apply the resource file, and connect unless the resync is paused."""
+        """Apply the resource file and connect. If the resync is paused, only complete an attach."""
         if self._copy.is_resync_paused():
-            self.adm("resource-options")
-            self.adm("disk-options")
+            options = (f"--{name}={value}" for name, value in _REQUIRED["options"].items())
+            run("drbdsetup", "resource-options", self._copy.name, *options)
         else:
             self.adm("adjust")
 

@@ -77,6 +77,7 @@ def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
 
 
 def _promote(copy: Copy, clock: Clock) -> None:
+    from raftd.ha.disk import users
     from raftd.ha.disk.drbd import Drbd
 
     store, drbd = Store.of(copy, clock), Drbd(copy)
@@ -84,6 +85,7 @@ def _promote(copy: Copy, clock: Clock) -> None:
 
     def become_primary() -> bool:
         nonlocal was_missing
+        users.record(store, promotes=True)
         is_allowed, record = store.decide(copy, rules.before_promotion)
         was_missing = not record.listing(copy.node, store.cluster).exists
         if is_allowed:

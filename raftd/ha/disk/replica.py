@@ -16,7 +16,7 @@ from importlib import import_module
 from raftd.client.protocol import KV, LEASES
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.encoding import wire
-from raftd.ha.disk import directory, nfs, nfs_review, release
+from raftd.ha.disk import directory, nfs, nfs_review, release, users
 from raftd.ha.disk.copy import Copy, find, locked
 from raftd.ha.disk.device_names import is_same, stable_name
 from raftd.ha.disk.drbd import Drbd, run
@@ -112,6 +112,9 @@ class Replica:
             self._report_to_agent()
             if listing is not None:
                 self._publish()
+        with self._trying("record the services that use the disk"):
+            for unit in users.record(self._store) if listing is not None else ():
+                self._host.log(f"recorded that {unit} uses this disk")
 
     @contextmanager
     def _trying(self, what: str) -> Iterator[None]:

@@ -58,12 +58,6 @@ def _check_unused(store: Store, unit: str) -> list[str]:
                 f"{unit} still needs {name} on {each.node}: run `raftctl units remove` for it"
                 " there, or delete its RequiresMountsFor= and reload systemd"
             )
-    found, status = survey(session)
+    found = survey(session)[0]
     copies = found[name].record.copies if name in found else ()
-    for member in status["members"]:
-        if member["name"] in copies and not member["reachable"]:
-            refuse(
-                f"{member['name']} does not respond, and may still use {name}: bring it back"
-                " online. If that host is lost, use `raftctl members remove`"
-            )
     return sorted(set(copies) - {each.node for each in queue})

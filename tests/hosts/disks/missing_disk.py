@@ -18,7 +18,7 @@ def missing_disk(lab, a, b):
     a.power_off()
     lab.await_finding("service-down", "raftctl disks separate log writer")
     lab.assert_silent()
-    assert "does not respond" in b.sh(_SEPARATE, 6)
+    assert f"{a.name} has no running agent" in b.sh(_SEPARATE.removesuffix("--yes"), 6)
     b.sh("cmp -n 4096 /srv/log/lines /dev/zero; rm /srv/log/lines")
     b.sh(f"{_CTL} units add writer --disk log")
     lab.await_write(b)

@@ -21,7 +21,6 @@ from raftd.workloads.agents import Report
 from tests.raftctl.ha.test_units import Cluster
 from tests.raftd.ha.disk_host import KEY, RECORD
 from tests.raftd.ha.local.test_sets import APP, graph
-from tests.support import canned
 from tests.support.fake_daemon import Error
 
 DISK, ENTRY = disks.unit_of("shop"), f"{keys.disks_of(APP)}shop"
@@ -76,12 +75,9 @@ def test_separate_checks_the_agents_again_after_the_confirmation(cluster, store,
 
 
 @pytest.mark.parametrize(
-    "fault, code", [("lock", 6), ("peer", 6), ("race", 6), ("node", 3), ("quorum", 4), ("user", 7)]
+    "fault, code", [("lock", 6), ("race", 6), ("node", 3), ("quorum", 4), ("user", 7)]
 )
 def test_separate_keeps_the_entry_in_doubt(raftctl, cluster, daemon, monkeypatch, fault, code):
-    status = canned.healthy()
-    status["members"][1]["reachable"] = fault != "peer"
-    daemon.answers["GetStatus"] = {"status": status}
     if fault == "lock":
         cluster.keys[keys.place_of(DISK, 1)] = f"is part of {APP}"
     elif fault == "race":

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftd.ha.base.failure import Failure
-from raftd.ha.disk import choosing, devices, directory
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.disk import choosing, devices, directory, users
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.main import main
 from raftd.ha.disk.replica import Replica
@@ -191,3 +191,11 @@ def test_a_host_whose_disk_has_failed_lists_its_peer_and_disconnects(host):
     assert host.current == PEER
     assert host.ran("drbdsetup down")
     assert (host.top / "run/raftd-disk/shop.state").read_text().startswith("failed its copy")
+
+
+def test_the_users_are_recorded_by_the_daemon_and_before_a_promotion(host, monkeypatch, capsys):
+    host.arrange(IN_SYNC)
+    monkeypatch.setattr(users, "record", lambda *_, **__: refuse("no entry"))
+    assert (main(["promote", "shop"]), host.ran("primary")) == (1, False)
+    run_replica(host, 1)
+    assert "use the disk: no entry" in capsys.readouterr().out
