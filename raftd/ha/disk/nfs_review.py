@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import numbers_in
 from raftd.ha.base.programs import run
 from raftd.ha.disk import nfs
 from raftd.ha.disk.copy import Copy, find
@@ -63,6 +64,9 @@ def _network_problems(copy: Copy, settings: Mapping[str, str], units: set[str]) 
 def _lock_problems(settings: Mapping[str, str], state: str, units: set[str]) -> Iterator[str]:
     if settings.get("nfsd.vers3", "y").lower() not in nfs.OFF:
         yield "NFSv3 is enabled, and its locks do not fail over"
+    # Linux 6.12 delegates a file to the first client that reclaims it, which then locks it locally.
+    if any(numbers_in(f"{nfs.TOP}/proc/sys/fs/leases-enable")):
+        yield "fs.leases-enable is not 0, so a client could take another's lock in a failover"
     disks = [find(e[len(DISK) :].removesuffix(".service")) for e in units if e.startswith(DISK)]
     if not any(nfs.is_inside(state, each.record.directory) for each in disks if each):
         yield f"nfsdcld keeps its state in {state}, which is not on a replicated disk of the set"

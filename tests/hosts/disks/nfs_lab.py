@@ -95,6 +95,7 @@ class Share:
             each.sh("raftctl --timeout 20 units remove nfs-server")
         self.lab.both(
             f"sed -i '/^[^#]/d' /etc/exports; rm -r {CONFIG} /etc/systemd/system/nfs*.service.d;"
+            "rm /etc/sysctl.d/nfs-failover.conf; echo 1 >/proc/sys/fs/leases-enable;"
             "systemctl disable --now ipv6 nfs-server; systemctl stop nfsdcld /srv/nfs"
         )
         for each in self.lab.guests:

@@ -19,6 +19,7 @@ UNITS += ("raftd-address@192.0.2.10-24.service", "raftd-address@2001:db8::10-64.
 FILES = {
     "usr/sbin/exportfs": "",
     "proc/net/rpc/nfsd": "io 0 0\nth 8 0 0.000",
+    "proc/sys/fs/leases-enable": "\t0",
     "etc/exports": "/srv/shop/share -rw,sync,fsid=1 192.0.2.0/24",
     "run/raftd-elect/nfs-server.service.agent": "",
     "etc/raftd/elected/nfs-server.service.set": "\n".join(f"{each} part 1 /" for each in UNITS),
@@ -151,6 +152,7 @@ def test_threads_do_not_outlive_a_failed_stop(host):
         ("nfsdcld.service", "other.service", "PartOf="),
         ("slice srv-shop.mount", "slice", "RequiresMountsFor="),
         (" scope =", " other =", "no shared scope"),
+        ("\t0", "1", "fs.leases-enable"),
         ("unshare", "rpc.nfsd", "no shared scope"),
         ("check.command", "notify", "no health check"),
     ],
