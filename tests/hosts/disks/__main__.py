@@ -17,7 +17,7 @@ from multiprocessing import Process
 from pathlib import Path
 
 from tests.compatibility.upgrade.history import FIFTH
-from tests.hosts.disks import guest, hardware, nfs, upgrade  # noqa: F401 - they register scenarios
+from tests.hosts.disks import guest, hardware, missing_disk, nfs, upgrade  # noqa: F401 - scenarios
 from tests.hosts.disks.lab import Lab, note
 from tests.hosts.disks.random_faults import BATCH, run_batch
 from tests.hosts.disks.scenarios import SCENARIOS

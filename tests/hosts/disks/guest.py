@@ -25,7 +25,7 @@ _PACKAGES = (
 )
 _KERNEL = (
     "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests net.ifnames=0"
-    " tsc=reliable init_on_alloc=0 audit=0 apparmor=0 systemd.getty_auto=no"
+    " tsc=reliable init_on_alloc=0 audit=0 apparmor=0 selinux=0 systemd.getty_auto=no"
     " norandmaps"  # QEMU would otherwise translate the libraries again for each process.
 )
 _BUILD = r"""
