@@ -25,6 +25,9 @@ SUSPECT_S, STALLED_S = 5.0, 30.0
 """A device that completes nothing is left alone after SUSPECT_S, and reported after STALLED_S."""
 _LINKS_S, _DAY_S = 3600.0, 86400.0
 _BLOCK_BYTES = 4096
+_COMPLETED, _IN_FLIGHT = (0, 4, 11), 8
+"""Fields of a device's `stat` file. Reads, writes and discards count as progress. The flush that
+precedes a write does not, because it may succeed on a device that hangs."""
 
 
 class Monitor:
@@ -47,11 +50,12 @@ class Monitor:
         """Return whether the backing device seems to hang, and tell the fence-peer handler."""
         now, counters = self._clock.now(), copy.counters()
         stat = dict(enumerate(numbers_in(f"{copies.SYS}/class/block/{copy.kernel_name()}/stat")))
-        progress = [*map(stat.get, (0, 4, 11, 15)), counters.get("dr"), counters.get("dw")]
+        # DRBD's counters work even if the device's `iostats` are switched off.
+        progress = [*map(stat.get, _COMPLETED), counters.get("dr"), counters.get("dw")]
         # A suspended device counts no request as in flight. DRBD's count of local requests includes
         # those that it holds back because of the peer.
         may_wait_for_peer = view.frozen or counters.get("pe")
-        if not counters.get("lo") or (may_wait_for_peer and not stat.get(8)):
+        if not counters.get("lo") or (may_wait_for_peer and not stat.get(_IN_FLIGHT)):
             self._waiting_since = math.inf
         elif progress != self._progress or self._waiting_since > now:
             self._waiting_since = now

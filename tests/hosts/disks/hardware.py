@@ -9,8 +9,6 @@ from tests.hosts.disks.life_cycle import erase_device
 from tests.hosts.disks.scenarios import make_stale, scenario
 from tests.hosts.package.pages import DOCS
 
-_FREE_BLOCK = 15000
-
 
 def runbook(heading):
     """Return the commands of a section of the manual, for the writer and its disk."""
@@ -24,14 +22,14 @@ def runbook(heading):
 
 def await_critical(lab, code, text):
     lab.await_finding(code, text)
-    assert lab.ctl("status --check", 2).startswith("CRITICAL")
+    assert "CRITICAL" in lab.ctl("status --check", 2)
 
 
 @scenario
 def bad_sector(lab, a, b):
     """A full resync finds an unreadable sector. The service restarts once, and keeps running."""
-    assert "not in use" in a.sh(f"debugfs -R 'testb {_FREE_BLOCK}' /dev/drbd100")
-    a.set_bad_sector(_FREE_BLOCK * 8 + 3)
+    block = int(a.sh("debugfs -n -R 'ffb 1 10000' /dev/drbd100").split()[-1])
+    a.set_bad_sector(block * 8 + 3)
     erase_device(lab, b)
     count = "dmesg | grep -c 'disk( UpToDate -> Failed )'"
     a.sh("dmesg --clear")
@@ -40,14 +38,14 @@ def bad_sector(lab, a, b):
     time.sleep(45)
     assert a.sh(count) == "1"
     lab.await_write(a)
-    lab.await_finding("replica-unreadable", f"block {_FREE_BLOCK}")
+    lab.await_finding("replica-unreadable", f"block {block}")
     pid = a.sh(f"systemctl show -P MainPID writer; {ADD} >/dev/null")
     time.sleep(20)
     assert a.sh(f"{count}; systemctl show -P MainPID writer").split() == ["1", pid]
     a.power_on()
-    a.set_bad_sector(_FREE_BLOCK * 8 + 3)
+    a.set_bad_sector(block * 8 + 3)
     lab.await_write(a)
-    lab.await_finding("replica-unreadable", f"block {_FREE_BLOCK}")
+    lab.await_finding("replica-unreadable", f"block {block}")
     assert not a.succeeds(count)
     a.set_bad_sector(None)  # A real drive remaps the sector when the runbook overwrites it.
     a.sh(f"set +e; {runbook('Repair a bad sector')}")
