@@ -175,7 +175,9 @@ class Drbd:
         """Describe a required option or handler that is not in effect, or return ""."""
         name = self._copy.name
         try:
-            shown, dumped = run("drbdsetup", "show", name, "--show-defaults"), self.adm("dump")
+            is_up = self._copy.read_view().link != rules.DOWN
+            shown = run("drbdsetup", "show", name, "--show-defaults") if is_up else ""
+            dumped = self.adm("dump")
         except Failure as failure:
             return str(failure)
         found = dict(re.findall(r"(?m)^\s*([\w-]+)\s+([\w-]+);", shown))
