@@ -216,7 +216,7 @@ def remove(session: CommandSession, name: str, yes: bool) -> None:
 def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
     """Allow UNIT to start without the disk NAME.
 
-    No host starts a service without a disk that the service has used. This command ends that
+    No host starts a service without a disk that the service has used. This command removes that
     protection on all hosts, and keeps the disk and its data. First run `raftctl units remove UNIT`
     on each host, and delete any RequiresMountsFor= for the disk that you wrote yourself.
 

@@ -13,7 +13,7 @@ from raftd.ha.disk import nfs
 from raftd.ha.disk.copy import Copy, find
 from raftd.ha.local import settings as unit_settings
 from raftd.ha.local.files import Files
-from raftd.ha.systemd.unit import DISK, ip_of
+from raftd.ha.systemd.unit import disk_of, ip_of
 
 _TRACKER = "nfsdcld.service"
 
@@ -67,7 +67,7 @@ def _lock_problems(settings: Mapping[str, str], state: str, units: set[str]) -> 
     # Linux 6.12 delegates a file to the first client that reclaims it, which then locks it locally.
     if any(numbers_in(f"{nfs.TOP}/proc/sys/fs/leases-enable")):
         yield "fs.leases-enable is not 0, so a client could take another's lock in a failover"
-    disks = [find(e[len(DISK) :].removesuffix(".service")) for e in units if e.startswith(DISK)]
+    disks = [find(name) for name in map(disk_of, units) if name]
     if not any(nfs.is_inside(state, each.record.directory) for each in disks if each):
         yield f"nfsdcld keeps its state in {state}, which is not on a replicated disk of the set"
     if _TRACKER not in units or not {*_show(_TRACKER, "Requires").split()} & units:
