@@ -66,7 +66,8 @@ def import_grow_remove(lab, a, b):
     assert b.sh("systemctl start /srv/a-b; stat -c '%a %u' /srv/a-b") == f"2750 {2000 + a.number}"
     lab.both(f"truncate -s 96M /root/loop; losetup -c {_LOOP}")
     a.sh("drbdadm down a-b")  # A restart before the resize must find the metadata.
-    until(lambda: a.succeeds("grep '101: .*UpToDate/UpToDate' /proc/drbd"), "it has reattached")
+    is_current = "grep '101: cs:Connected .*UpToDate/UpToDate' /proc/drbd"
+    until(lambda: all(each.succeeds(is_current) for each in (a, b)), "the resync has finished")
     b.sh('drbdadm resize a-b; resize2fs "$(drbdadm sh-dev a-b)"')
     b.sh("head -c 40M /dev/zero >/srv/a-b/large; sync")
     assert "is in use" in b.sh("raftctl disks remove a-b --yes", 6)
