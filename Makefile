@@ -151,7 +151,7 @@ deb:
 	@if command -v lintian >/dev/null; then set -x; lintian --fail-on warning dist/raftd_*.changes; fi
 	@ls -l dist/*.deb
 
-# See docs/releasing.md. `make --assume-old=deb release` uses the packages that are already in dist/.
+# See docs/design/releasing.md. `make --assume-old=deb release` uses the packages that are already in dist/.
 RELEASE_OPTIONS = $(if $(KEY),--key '$(KEY)') $(if $(REPOSITORY),--repository '$(REPOSITORY)')
 release: release-check deb $(VENV)/run.stamp
 	@$(BIN)/python packaging/release.py build $(RELEASE_OPTIONS)

@@ -3,7 +3,7 @@
 Debian has most of these libraries, but in older versions that differ between its releases. The .deb
 bundles the versions in the lock (requirements.txt), in a directory that no other program uses. Only
 cffi is Debian's. The bundled copies receive no Debian security updates: see
-docs/bundled-libraries.md.
+docs/install/bundled-libraries.md.
 
     python3 packaging/carry.py fetch               packages in the lock -> packaging/wheels
     python3 packaging/carry.py unpack DIRECTORY    packaging/wheels -> modules below DIRECTORY
@@ -45,7 +45,7 @@ UNWANTED_DIRECTORIES = {"_tests", "tests", "_tools", "include"}
 UNWANTED_SUFFIXES = {".pyi", ".typed", ".c", ".h", ".pyx", ".pxd"}
 LIST_HEADER = """\
 # Libraries that are bundled in /usr/lib/raftd. They receive no Debian security updates.
-# To update them, see /usr/share/doc/raftd/docs/bundled-libraries.md.
+# To update them, see /usr/share/doc/raftd/docs/install/bundled-libraries.md.
 # Columns: name, version, kind of code."""
 _PIN = re.compile(r"^([a-z0-9-]+)==(\S+)((?: \\\n +--hash=\S+)+)", re.MULTILINE)
 

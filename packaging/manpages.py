@@ -26,7 +26,7 @@ from raftd.journal import events as journal
 
 HERE = Path(__file__).parent
 SETTINGS = HERE.parent / "etc" / "raftd.toml"
-UNIT_FILE = HERE.parent / "docs" / "unit-file.md"
+UNIT_FILE = HERE.parent / "docs" / "reference/unit-file.md"
 _GLOBAL = {"node", "socket", "output", "timeout"}
 _PART = re.compile(r"^@([A-Z_]+)@\n", re.MULTILINE)
 
@@ -169,7 +169,7 @@ def settings() -> Iterator[str]:
 
 
 def unit_file() -> Iterator[str]:
-    """Yield docs/unit-file.md as roff, without its title and the targets of its links."""
+    """Yield docs/reference/unit-file.md as roff, without its title and the targets of its links."""
     text = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", UNIT_FILE.read_text(encoding="utf-8"))
     for block in re.findall(r"```.*?```|\S.*?(?=\n\n|\Z)", text, re.DOTALL)[1:]:
         lines = block.replace("`", "").strip().splitlines()

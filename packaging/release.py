@@ -1,4 +1,4 @@
-"""Builds the files of a release, and maintains a signed apt repository. See docs/releasing.md.
+"""Builds the files of a release, and maintains a signed apt repository. See docs/design/releasing.md.
 
     release.py check [--key KEY [--repository DIRECTORY]]    fail if `build` cannot succeed
     release.py build [--key KEY [--repository DIRECTORY]]    dist/*.deb and HEAD -> dist/release
@@ -102,7 +102,7 @@ def check(key: str | None, repository: Path | None) -> tuple[str, list[str]]:
     if not is_released:
         print(
             f"NOTICE: CHANGELOG.md marks {version} as unreleased. Use this build only for tests.\n"
-            "To publish it, first date the entry as docs/releasing.md describes."
+            "To publish it, first date the entry as docs/design/releasing.md describes."
         )
     return version, [daemon, f"python3-raftd_{package_version}_all.deb"]
 
@@ -162,7 +162,7 @@ def check_signing(key: str, repository: Path | None) -> None:
     ):
         raise Refused(
             f"{repository} is signed with another key, so its users would reject {key}. Use the "
-            f"key that `gpg --show-keys {published}` prints, or see docs/releasing.md to change it."
+            f"key that `gpg --show-keys {published}` prints, or see docs/design/releasing.md to change it."
         )
 
 

@@ -2,7 +2,7 @@
 
 `CODES` lists every kind of finding. The meaning of a released code never changes.
 raftd.node.diagnosis reports the findings about members, and raftd.api.diagnosis reports those about
-services, disks, jobs and reboots. docs/findings.md explains each code.
+services, disks, jobs and reboots. docs/reference/findings.md explains each code.
 """
 
 from __future__ import annotations

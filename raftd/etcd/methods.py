@@ -102,7 +102,11 @@ METHODS = (
     ),
     _missing("Maintenance/Hash", "maintenance/hash", _COMPARED),
     _missing("Maintenance/HashKV", "maintenance/hashkv", _COMPARED),
-    _missing("Maintenance/Downgrade", "maintenance/downgrade", "see upgrade.md in raftd's manual"),
+    _missing(
+        "Maintenance/Downgrade",
+        "maintenance/downgrade",
+        "see operations/upgrade.md in raftd's manual",
+    ),
 )
 _USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and permissions")
 _NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))

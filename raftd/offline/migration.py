@@ -127,7 +127,7 @@ class _Migration:
         log.warning(
             "raftd 0.1.0 skipped commands that another 0.1.0 release wrote, up to entry %d, so"
             " their changes are not in the store. %s has a copy of that log; %s"
-            " (see upgrade-from-first-release.md)",
+            " (see operations/upgrade.md)",
             skipped.last,
             kept,
             how,

@@ -69,7 +69,7 @@ class Report(NamedTuple):
     ids: tuple[str, ...] = ()
     """This host's numeric id for each of `Record.owners`."""
     nfs_problem: str = ""
-    """How an NFS export of the disk deviates from docs/nfs.md."""
+    """How an NFS export of the disk deviates from docs/ha/nfs.md."""
     nfs_identity: tuple[str, ...] = ()
     """Checksums of the exports and of the NFS settings that the hosts must share, if known."""
     stable_device: str = ""

@@ -1,4 +1,4 @@
-"""The names of the keys under raftd/. docs/keys.md has a table of their values.
+"""The names of the keys under raftd/. docs/store/keys.md has a table of their values.
 
 Earlier releases treat every key under a prefix that they know as one of their own records. A new
 kind of record therefore needs a new prefix.

@@ -9,7 +9,7 @@ import pytest
 from tests.support.paths import REPOSITORY
 
 
-@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/releasing.md"])
+@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/design/releasing.md"])
 def test_each_source_file_exists(page):
     paths = re.findall(r"`(\w+/[\w/]+\.py)`", (REPOSITORY / page).read_text())
     assert paths

@@ -31,8 +31,8 @@ from tests.support.stalls.meter import METER
 from tests.support.waiting import PATIENCE_S, wait_until
 
 README = REPOSITORY / "README.md"
-TUTORIAL = REPOSITORY / "docs/local-cluster.md"
-PAGES = (README, *sorted(set(REPOSITORY.glob("docs/*.md")) - {TUTORIAL}), TUTORIAL)
+TUTORIAL = REPOSITORY / "docs/tutorials/local-cluster.md"
+PAGES = (README, *sorted(set(REPOSITORY.glob("docs/**/*.md")) - {TUTORIAL}), TUTORIAL)
 """The tutorial comes last, because it kills a node."""
 FOR_DEVELOPERS = [
     REPOSITORY / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
@@ -213,7 +213,7 @@ def test_the_pages_that_the_package_names_exist() -> None:
 
 
 def test_the_table_of_raftds_keys_has_each_one() -> None:
-    listed = (REPOSITORY / "docs/keys.md").read_text().partition("## Reserved keys")[2]
+    listed = (REPOSITORY / "docs/store/keys.md").read_text().partition("## Reserved keys")[2]
     names = [value for name, value in vars(keys).items() if name.isupper()]
     assert names
     assert [name for name in names if f"`{name.removeprefix('raftd/')}" not in listed] == []

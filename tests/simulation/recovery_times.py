@@ -1,4 +1,4 @@
-"""Prints the recovery times in docs/degraded-nodes.md: python -m tests.simulation.recovery_times"""
+"""Prints the recovery times in docs/troubleshooting/degraded-nodes.md: python -m tests.simulation.recovery_times"""
 
 import statistics
 

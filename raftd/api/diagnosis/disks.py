@@ -62,7 +62,7 @@ def _hardware(name: str, disk: Disk, node: str) -> Iterator[Finding]:
         if report.file_system_errors:
             cause = (
                 f"ext4 has recorded errors on {disk.record.directory}. Back up the files, and"
-                """ follow "Check the file system" in disks.md in raftd's manual"""
+                """ follow "Check the file system" in ha/disks.md in raftd's manual"""
             )
             yield finding("replica-corrupt", name, cause, command, host)
         if report.resync_paused:
@@ -70,7 +70,7 @@ def _hardware(name: str, disk: Disk, node: str) -> Iterator[Finding]:
             cause = cause if report.bad_block >= 0 else f"{device} failed, and is being tested"
             cause += (
                 f", so the resync to {peer} is paused. Back up the files now, and follow"
-                """ "Repair a bad sector" in disks.md in raftd's manual"""
+                """ "Repair a bad sector" in ha/disks.md in raftd's manual"""
             )
             yield finding("replica-unreadable", name, cause, command, host)
 
@@ -121,7 +121,7 @@ def _nfs(name: str, disk: Disk) -> Iterator[Finding]:
         if values[:1] != values[-1:]:
             causes.append(f"{' and '.join(disk.reports)} differ in their {what}")
     if causes:
-        command = "less /usr/share/doc/raftd/docs/nfs.md"
+        command = "less /usr/share/doc/raftd/docs/ha/nfs.md"
         yield finding("replica-nfs", name, f"NFS cannot fail over safely: {causes[0]}", command)
 
 

@@ -217,9 +217,7 @@ class _ServiceFindings:
                 faults.setdefault(problem, []).append(each.node)
         if faults:
             listed = "; ".join(f"on {', '.join(nodes)}: {why}" for why, nodes in faults.items())
-            cause = (
-                f"the service could run on two hosts; {listed}. See containers.md in raftd's manual"
-            )
+            cause = f"the service could run on two hosts; {listed}. See ha/containers.md in raftd's manual"
             command, host = f"systemctl cat {self._name}", next(iter(faults.values()))[0]
             yield finding("service-unprotected", self._unit, cause, command, host)
         elif old:
@@ -237,7 +235,7 @@ class _ServiceFindings:
                 cause = (
                     "the service uses a DRBD resource that raftd does not manage"
                     f" ({', '.join(units)}), so a failover can lose acknowledged writes. See"
-                    " disks.md in raftd's manual"
+                    " ha/disks.md in raftd's manual"
                 )
                 yield finding("replica-setup", self._unit, cause, "drbdadm dump all", each.node)
 

@@ -1,4 +1,4 @@
-"""`review`: compares this host's NFS exports of a disk with the setup in docs/nfs.md."""
+"""`review`: compares this host's NFS exports of a disk with the setup in docs/ha/nfs.md."""
 
 from __future__ import annotations
 

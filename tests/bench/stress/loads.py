@@ -1,4 +1,4 @@
-"""The loads of the stress benchmark, at the limits in docs/limits.md.
+"""The loads of the stress benchmark, at the limits in docs/reference/limits.md.
 
 `python -m tests.bench.stress.loads SOCKET PORT SECONDS NAME...` runs loads, and prints the
 responses and errors of each method as JSON. With 0 seconds, one client makes each call once.

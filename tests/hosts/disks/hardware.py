@@ -1,4 +1,4 @@
-"""Scenarios for failing hardware. They follow the runbooks in docs/disks.md."""
+"""Scenarios for failing hardware. They follow the runbooks in docs/ha/disks.md."""
 
 import re
 import time
@@ -12,7 +12,7 @@ from tests.hosts.package.pages import DOCS
 
 def runbook(heading):
     """Return the commands of a section of the manual, for the writer and its disk."""
-    section = (DOCS / "disks.md").read_text().split(f"### {heading}\n")[1].split("\n##")[0]
+    section = (DOCS / "ha/disks.md").read_text().split(f"### {heading}\n")[1].split("\n##")[0]
     script = "\n".join(re.findall(r"(?m)^ *# (.*)", section))
     names = {"/dev/vg0/shop": MAIN, "/var/lib/postgresql": "/srv/log", "postgresql": "writer"}
     for old, new in (names | {"shop": "log", "raftctl": "raftctl --timeout 60"}).items():

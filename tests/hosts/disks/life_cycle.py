@@ -1,4 +1,4 @@
-"""Scenarios for the commands and procedures in docs/disks.md."""
+"""Scenarios for the commands and procedures in docs/ha/disks.md."""
 
 import itertools
 import subprocess
@@ -183,7 +183,7 @@ def postgresql(lab, _a, _b):
     prepare = "alter role postgres password 'test'; create table rows as select 0 as number"
     a.sh(f'runuser -u postgres -- psql -c "{prepare}"')
     variables = f"DEVICE={SPARE}; [ $NODE = node1 ] && PEER={b.name} || PEER={a.name}"
-    follow((DOCS / "disks.md").read_text(), {"node1": a, "node2": b}, variables)
+    follow((DOCS / "ha/disks.md").read_text(), {"node1": a, "node2": b}, variables)
     lab.both("sync")
     tree, committed, done = system(lab.suite), {0: 0.0}, threading.Event()
     psql = next(tree.glob("usr/lib/postgresql/*/bin/psql")).relative_to(tree)

@@ -1,4 +1,4 @@
-"""`Share`: the setup of docs/nfs.md, and a third guest that mounts it with the kernel's client.
+"""`Share`: the setup of docs/ha/nfs.md, and a third guest that mounts it with the kernel's client.
 
 The guest mounts the export with NFSv4.2 over IPv4 and with NFSv4.1 over IPv6, which makes it two
 separate clients. Each locks a file and appends to it, and keeps trying to take the other's lock.
@@ -87,7 +87,7 @@ class Share:
         self.lab.both("systemctl enable --now nfs-server")  # As after its installation.
         a.sh("install -d -m 777 /srv/nfs/share")
         variables = f"DEVICE={SPARE}; [ $NODE = node1 ] && PEER={b.name} || PEER={a.name}"
-        follow((DOCS / "nfs.md").read_text(), {"node1": a, "node2": b}, variables)
+        follow((DOCS / "ha/nfs.md").read_text(), {"node1": a, "node2": b}, variables)
         self.lab.both("sync")
 
     def remove(self):

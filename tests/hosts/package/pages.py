@@ -35,6 +35,6 @@ def follow(text, hosts, variables=""):
 
 
 def recipe(heading):
-    sections = (DOCS / "recipes.md").read_text().split("\n## ")
+    sections = (DOCS / "install/recipes.md").read_text().split("\n## ")
     (section,) = (each for each in sections if each.startswith(heading))
     return section

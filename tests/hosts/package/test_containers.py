@@ -1,4 +1,4 @@
-"""The recipes of docs/containers.md with Debian's Docker and Podman, on three booted hosts.
+"""The recipes of docs/ha/containers.md with Debian's Docker and Podman, on three booted hosts.
 
 The image's process ignores SIGTERM. An observer outside the hosts watches their control groups.
 """
@@ -58,7 +58,7 @@ def hosts(request, system, shared, tmp_path):
 def follow_recipe(hosts, heading):
     for host in hosts.values():
         host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
-    sections = (DOCS / "containers.md").read_text().split("\n## ")
+    sections = (DOCS / "ha/containers.md").read_text().split("\n## ")
     (section,) = (each for each in sections if each.startswith(f"{heading}\n"))
     follow(section, hosts, "IMAGE=localhost/work")
     hosts["node1"].until(WORKS)

@@ -31,7 +31,7 @@ ONLY_THE_FIRST_IS_SHORT = [
 
 
 def upgrade(host, node):
-    """As docs/upgrade.md says."""
+    """As docs/operations/upgrade.md says."""
     host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
     host.sh(f"systemctl kill --signal=KILL {ELECT}")
 
@@ -156,7 +156,7 @@ def wait_until_healthy(host):
 
 
 def upgrade_from_0_3(host, node):
-    """Follow docs/upgrade.md, and wait until new processes have replaced the agents."""
+    """Follow docs/operations/upgrade.md, and wait until new processes have replaced the agents."""
     output = host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
     wait_until_healthy(host)
     for agent in (ELECT, WEB):

@@ -1,5 +1,5 @@
-"""The commands of docs/patroni.md, taken from that page, make a database that survives a host.
-Those of docs/recipes.md give its primary an address."""
+"""The commands of docs/store/patroni.md, taken from that page, make a database that survives a host.
+Those of docs/install/recipes.md give its primary an address."""
 
 import re
 
@@ -11,7 +11,7 @@ from tests.hosts.package.pages import DOCS, follow, recipe
 
 pytestmark = pytest.mark.long
 
-PAGE = (DOCS / "patroni.md").read_text()
+PAGE = (DOCS / "store/patroni.md").read_text()
 PATIENCE = 240
 
 

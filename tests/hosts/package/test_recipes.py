@@ -1,4 +1,4 @@
-"""Runs the commands of docs/getting-started.md and docs/recipes.md.
+"""Runs the commands of docs/tutorials/getting-started.md and docs/install/recipes.md.
 
 Patroni's recipe is in test_patroni.py.
 """
@@ -46,7 +46,7 @@ def test_the_getting_started_tutorial(system, shared, tmp_path):
             host.sh("dpkg -i /shared/raftd.deb")
         # The commands run with the name of this machine, not with that of their host.
         hostname = "; hostname() { echo $NODE; }"
-        follow((DOCS / "getting-started.md").read_text(), hosts, hostname)
+        follow((DOCS / "tutorials/getting-started.md").read_text(), hosts, hostname)
         fetch = "curl --silent --fail --max-time 1 http://192.0.2.10/"
         assert hosts["node3"].until(fetch) == "node1"
         hosts["node3"].until("raftctl units move nginx node2")

@@ -41,7 +41,12 @@ def repository(machine: Machine, shared: Path) -> Iterator[Path]:
 
 def follow(machine: Machine, heading: str, checksum: str = "") -> subprocess.CompletedProcess[str]:
     """Run the commands of one section of install.md, and answer apt's question with yes."""
-    section = (DOCS / "install.md").read_text().partition(f"# {heading}\n")[2].partition("\n##")[0]
+    section = (
+        (DOCS / "install/install.md")
+        .read_text()
+        .partition(f"# {heading}\n")[2]
+        .partition("\n##")[0]
+    )
     (script,) = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     variables = (f"URL=http://127.0.0.1:{PORT}", f"KEY_SHA256={checksum}")
     done = machine.run(

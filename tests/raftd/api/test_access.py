@@ -197,5 +197,5 @@ async def test_refusals_have_codes(autojump_clock, tmp_path):
 
 
 def test_the_manual_has_every_code():
-    text = (REPOSITORY / "docs/api.md").read_text()
+    text = (REPOSITORY / "docs/reference/api.md").read_text()
     assert [code for code in Code if f"| `{code}` |" not in text] == []

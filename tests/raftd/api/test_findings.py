@@ -201,7 +201,7 @@ def test_backups(tmp_path, monkeypatch):
 
 
 def test_the_manual_has_each_code_with_its_severity_and_whether_it_blocks():
-    page = (REPOSITORY / "docs/findings.md").read_text()
+    page = (REPOSITORY / "docs/reference/findings.md").read_text()
     page = page.partition("## If the node does not respond")[0]
     entry = r"^### ([a-z-]+)\n\nSeverity: (warning|critical)\.( Blocks a reboot\.)?$"
     rows = re.findall(entry, page, re.MULTILINE)

@@ -83,7 +83,7 @@ def test_each_revision_once_and_in_order(
 
 
 class Seen:
-    """What a program knows that does what docs/python.md says."""
+    """What a program knows that does what docs/store/python.md says."""
 
     def __init__(self, server: Server, revision: int) -> None:
         self._server = server

@@ -162,7 +162,7 @@ def test_the_setting():
 
 
 def test_the_manual_has_every_metric_and_alert():
-    page = (REPOSITORY / "docs/metrics.md").read_text()
+    page = (REPOSITORY / "docs/reference/metrics.md").read_text()
     rules = (REPOSITORY / "packaging/monitoring/prometheus-alerts.yml").read_text()
     names = [*HELP, *re.findall(r"alert: (\w+)", rules)]
     assert [name for name in names if f"`{name}`" not in page] == []

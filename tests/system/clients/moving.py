@@ -1,4 +1,4 @@
-"""The steps of docs/moving-from-etcd.md, with the real commands."""
+"""The steps of docs/migration/moving-from-etcd.md, with the real commands."""
 
 import os
 import re

@@ -179,7 +179,7 @@ def test_the_manuals_steps_with_kubeadm_and_tls(tmp_path, version):
     """With the older version, kubeadm's check is seen to fail."""
     if os.geteuid():
         pytest.skip("kubeadm checks nothing unless root runs it")
-    page = (REPOSITORY / "docs/kubernetes.md").read_text()
+    page = (REPOSITORY / "docs/store/kubernetes.md").read_text()
     blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
     with with_ports(Cluster(3)) as cluster:
         for node in cluster:

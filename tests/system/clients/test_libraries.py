@@ -24,7 +24,7 @@ EXPLAINED = {
     "test_disarm_alarm": "the same",
     "test_list_alarms": "the same",
 }
-"""Tests that may fail, for differences that docs/etcd.md lists."""
+"""Tests that may fail, for differences that docs/reference/etcd.md lists."""
 
 
 @pytest.fixture(scope="module")
