@@ -13,7 +13,7 @@ EXPIRED = "it has expired, because its node did not reach a majority in time"
 
 
 class Code(StrEnum):
-    """Error codes. Their names and meanings never change. docs/reference/api.md explains each code."""
+    """Error codes. Their names and meanings never change. docs/reference/api.md explains them."""
 
     FAILED = "failed"
     NO_QUORUM = "no-quorum"

@@ -100,7 +100,7 @@ def _hints(name: str, found: Survey) -> Iterator[str]:
     elif holder.has_failed:
         yield f"{name} {holder.state}: for details, run `systemctl status {name}` on {holder.node}"
     if len(found.units[name]) == 1:
-        yield f"{name} has no standby: enable {service_for(name)} on another host"
+        yield f"{name} has no standby: set it up on another host with `raftctl units add`"
     if found.is_held(name):
         yield f"{name} does not fail over until you run `raftctl units resume {name}`"
     if (preference := found.preference(name)).suspended:

@@ -17,6 +17,7 @@ from raftd.ha.base.formats import moment
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.quantities import duration_s
+from raftd.workloads.services import UNRECORDED
 
 _EXAMPLES = """
 raftctl events --since 7d
@@ -81,8 +82,10 @@ def events(session: CommandSession, since: str | None) -> None:
 
 def _of_units(session: CommandSession, found: records.Records) -> Iterator[_Line]:
     known = moves.moves(session)
+    unclear = {move.unit for move in known if move.reason == UNRECORDED}
+    changes = {unit: moves.lock_changes(session, unit) for unit in unclear}
     for move in known:
-        text = f"{move.unit} {move.way}: {move.reason}"
+        text = f"{move.unit} {move.way}: {moves.cause_of(move, changes.get(move.unit, ()))}"
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
     elected = survey.elected(session)
     now_ms = time.time_ns() // 1_000_000

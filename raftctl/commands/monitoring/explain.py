@@ -37,7 +37,7 @@ def explain(session: CommandSession, what: str | None) -> None:
 
     Without an argument, the command explains the last leader change. With TERM, it explains the
     election of that term; `raftctl events` lists the terms. With UNIT, it explains the last move of
-    that service.
+    that service. UNIT can also be a floating address, such as 192.0.2.10.
 
     The explanation is based on the event records of all reachable members, and states what could
     not be determined. It does not require a quorum. Exits with status 5 if there is no record of

@@ -5,7 +5,7 @@ All reads are stale, so they work without a quorum.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Event
 
 _ALL = 1 << 62
+SILENT = "it stopped responding, and its lease expired"
 SEARCHED = 1000
 """The maximum number of changes to a unit's lock or reports that are searched."""
 
@@ -74,11 +75,24 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     return list(found.values())
 
 
-def has_expired(session: Session, unit: str, node: str, since: int, until: int = _ALL) -> bool:
+def lock_changes(session: Session, unit: str) -> list[Event]:
+    """Return the latest changes to a unit's lock, newest first."""
+    return list(islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED))
+
+
+def cause_of(move: Move, changes: Iterable[Event]) -> str:
+    """Return the recorded reason for a move, or else what its `lock_changes` show."""
+    is_silent = move.reason == services.UNRECORDED and has_expired(
+        changes, move.previous or "", move.since, move.revision
+    )
+    return SILENT if is_silent else move.reason
+
+
+def has_expired(changes: Iterable[Event], node: str, since: int, until: int = _ALL) -> bool:
     """Return whether the lease with which `node` last ran the unit expired between two revisions.
-    False means that it did not, or that the history cannot show it."""
+    False means that it did not, or that its `lock_changes` cannot show it."""
     ends: dict[str, Event] = {}
-    for event in islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED):
+    for event in changes:
         if event["revision"] > until:
             continue
         if (value := event.get("value")) is None:

@@ -23,7 +23,6 @@ from raftd.workloads.services import UNRECORDED, Candidate
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
-_SILENT = "it stopped responding, and its lease expired"
 _WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned"
 _UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
 _RECORDED_MS = 5000
@@ -47,16 +46,17 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     evidence += [f"{moment(each.time_ms)} on {each.node}: {_RESET}" for each in reset]
     suspects.update(each.node for each in reset)
     was_reset = move is not None and any(_has_caused(each, move) for each in reset)
-    cause = _RESET if was_reset else move and _cause(session, move)
+    changes = moves.lock_changes(session, unit)
+    cause = _RESET if was_reset else move and moves.cause_of(move, changes)
     if move is not None and move.node and not (hosts and hosts[0].node == move.node):
         unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
-        if moves.has_expired(session, unit, move.node, move.revision):
+        if moves.has_expired(changes, move.node, move.revision):
             unknown = _WHY_SILENT.format(move.node)
         suspects.add(move.node)
         evidence += _of_node(found, move.node, move.time_ms, 1 << 62)
     elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
         unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
-        if cause == _SILENT:
+        if cause == moves.SILENT:
             unknown = _WHY_SILENT.format(move.previous)
         suspects.add(move.previous)
         around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
@@ -81,13 +81,6 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
         "hosts": list(_hosts(session, unit, hosts)),
     }
-
-
-def _cause(session: Session, move: moves.Move) -> str:
-    is_silent = move.reason == UNRECORDED and moves.has_expired(
-        session, move.unit, move.previous or "", move.since, move.revision
-    )
-    return _SILENT if is_silent else move.reason
 
 
 def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict[str, Any]]:

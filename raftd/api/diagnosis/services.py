@@ -217,7 +217,10 @@ class _ServiceFindings:
                 faults.setdefault(problem, []).append(each.node)
         if faults:
             listed = "; ".join(f"on {', '.join(nodes)}: {why}" for why, nodes in faults.items())
-            cause = f"the service could run on two hosts; {listed}. See ha/containers.md in raftd's manual"
+            cause = (
+                f"the service could run on two hosts; {listed}."
+                " See ha/containers.md in raftd's manual"
+            )
             command, host = f"systemctl cat {self._name}", next(iter(faults.values()))[0]
             yield finding("service-unprotected", self._unit, cause, command, host)
         elif old:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from shlex import quote
 
 from raftd.client.protocol import KV
 from raftd.ha.base.exit_codes import ExitCode
@@ -24,7 +25,6 @@ from raftd.ha.disk.survey import survey
 from raftd.ha.local.files import Files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disks import Disk, Record
-from raftd.workloads.services import agent_of
 
 Confirm = Callable[[str], None]
 CONNECT_S = 30.0
@@ -147,7 +147,7 @@ def remove(store: Store, confirm: Confirm) -> str:
 
 def _check_unneeded(copy: Copy) -> None:
     for unit in Files("").sets_with(copy.mount):
-        remedy = f"systemctl disable --now {agent_of(unit)}"
+        remedy = f"raftctl units remove {quote(unit)}"
         refuse(f"{unit} would start without its data: run `{remedy}` on this host first")
     if copy.read_view().primary:
         refuse(f"{copy.name} is in use: run `systemctl stop {copy.record.directory}` first")

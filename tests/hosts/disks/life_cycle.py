@@ -218,7 +218,7 @@ def postgresql(lab, _a, _b):
     gaps = [end - start for start, end in itertools.pairwise(expected.values()) if start]
     note(f"  {len(expected)} rows committed, {len(lost)} lost; longest gap {max(gaps):.1f} s")
     assert not lost
-    lab.both("systemctl disable --now raftd-elect@postgresql")
+    for each in sorted((a, b), key=lambda guest: lab.copy(guest, "shop")["role"] == "primary"):
+        each.sh("raftctl units remove postgresql")
     for each in (a, b):
         each.sh(f"raftctl disks remove shop --yes; wipefs -a {SPARE}; sync")
-    lab.ctl("units forget postgresql", None)

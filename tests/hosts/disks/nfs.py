@@ -1,4 +1,4 @@
-"""The scenario for docs/ha/nfs.md. Its steps share one setup, and get the server `a` and its peer."""
+"""The scenario for docs/ha/nfs.md. Its steps share a setup, and get the server `a` and its peer."""
 
 import time
 from contextlib import closing, contextmanager

@@ -113,6 +113,7 @@ def test_only_an_expired_lease_shows_that_a_host_was_silent(daemon, raftctl, del
     serve(daemon, *failover(UNRECORDED, place(7, deleter, None)))
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
     assert ("stopped responding" in found["cause"]) == is_silent
+    assert found["cause"] in raftctl("events", "-o", "json").text
     assert ("a stopped responding" in found["outage"]["text"]) == is_silent
     assert found["outage"]["duration_ms"] == 2000 + 15_000 * is_silent
 

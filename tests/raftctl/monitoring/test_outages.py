@@ -161,7 +161,7 @@ def test_an_outage_begins_with_its_fault_and_no_standby_is_blamed(three, monkeyp
         assert outage.code == (outages.SILENT if is_silent else outages.CHECK)
         assert outage.earliest_ms / 1000 <= began + 0.1
         assert outage.start_ms / 1000 == pytest.approx(began, abs=SLACK_S)
-        assert moves.has_expired(None, UNIT, "node1", 0) == is_silent
+        assert moves.has_expired(moves.lock_changes(None, UNIT), "node1", 0) == is_silent
         failed, unclear = failures.failures(None, UNIT, 0)
         assert (set(failed), unclear) == (harmed, set())
         holder.check_status = 0
