@@ -1,4 +1,7 @@
-"""Prints the recovery times in docs/troubleshooting/degraded-nodes.md: python -m tests.simulation.recovery_times"""
+"""Prints the recovery times in docs/troubleshooting/degraded-nodes.md.
+
+Run it with `python -m tests.simulation.recovery_times`.
+"""
 
 import statistics
 

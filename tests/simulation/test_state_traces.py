@@ -85,6 +85,7 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("what", CHANGES)
+@pytest.mark.long
 def test_a_changed_number_is_refused(what: str) -> None:
     pattern, by = CHANGES[what]
     lines = list(traced(EVENTFUL))

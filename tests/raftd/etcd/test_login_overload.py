@@ -19,6 +19,8 @@ from tests.raftd.etcd import test_logins
 from tests.raftd.etcd.test_logins import doors
 from tests.raftd.etcd.virtual import _body
 
+pytestmark = pytest.mark.long
+
 TIMEOUT = 7.0
 RIGHT = {"name": "app", "password": "secret"}
 
@@ -127,7 +129,6 @@ async def test_a_flood_of_guesses_leaves_room_for_others(autojump_clock):
             assert await node.log_in(asker, timeout=0.8 if asker.client else TIMEOUT) == "served"
 
 
-@pytest.mark.long
 async def test_the_port_rejects_with_code_14_and_serves_recent_logins(
     autojump_clock, tmp_path, monkeypatch, checked
 ):

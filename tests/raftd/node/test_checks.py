@@ -25,6 +25,8 @@ from raftd.wire.client_messages import FetchRequest, FetchResponse
 from tests.raftd.node.cluster import HEARTBEAT_S, Cluster, Host, running, until
 from tests.raftd.node.test_snapshots import grow
 
+pytestmark = pytest.mark.long
+
 SMALL = Settings(
     heartbeat_interval=HEARTBEAT_S,
     tail_bytes=4000,

@@ -28,6 +28,8 @@ from tests.raftd.node.cluster import Host, running, until
 from tests.raftd.node.test_snapshots import caught_up, grow, without_n3
 from tests.support.scarce_files import none_left
 
+pytestmark = pytest.mark.long
+
 
 def failing(host: Host, error: Exception, method: str = "save") -> Callable[[], None]:
     """Make a method of the node's disk raise until the returned function is called."""

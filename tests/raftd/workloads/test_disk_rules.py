@@ -8,6 +8,8 @@ import pytest
 from raftd.workloads import disk_rules as rules
 from tests.raftd.workloads.drbd_model import GAPS, Model, Violation
 
+pytestmark = pytest.mark.long
+
 UNSAFE = "^(serves stale data|split-brain|overwrites the current copy)"
 MUTATIONS = {
     # The name of a definition in disk_rules, a piece of its source, and the replacement.
@@ -52,7 +54,7 @@ def mutate(monkeypatch, name, old, new):
     monkeypatch.setattr(rules, name, defined[name])
 
 
-@pytest.mark.parametrize("more", ["", pytest.param("restore", marks=pytest.mark.long)])
+@pytest.mark.parametrize("more", ["", "restore"])
 def test_no_write_is_lost_and_every_state_can_recover(more):
     assert Model(f"link crash disk leave {more}").search() > 100_000
 
@@ -64,14 +66,12 @@ def test_each_rule_is_needed_for_safety(monkeypatch, name):
         Model(FAULTS.get(name, "link leave")).search()
 
 
-@pytest.mark.long
 def test_an_empty_list_would_never_recover(monkeypatch):
     mutate(monkeypatch, "relist", "(wanted.me or wanted.peer)", "True")
     with pytest.raises(Violation, match=r"^never recovers"):
         Model("disk").search()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("gap", GAPS)
 def test_each_documented_limitation_is_real(gap):
     with pytest.raises(Violation, match=UNSAFE):

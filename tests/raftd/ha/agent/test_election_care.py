@@ -15,6 +15,8 @@ from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.test_election import NODES, gap, move_request
 
+pytestmark = pytest.mark.long
+
 __all__ = ["make_world", "three"]
 
 USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)

@@ -20,6 +20,8 @@ from tests.raftd.ha.agent.test_election import move_request
 from tests.raftd.ha.agent.test_election_care import SLOW, hold, last_move, resume, three
 from tests.raftd.ha.agent.test_election_faults import FENCED, seeds
 
+pytestmark = pytest.mark.long
+
 __all__ = ["make_world", "three"]
 
 

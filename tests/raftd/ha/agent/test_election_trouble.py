@@ -20,6 +20,8 @@ from tests.raftd.ha.agent.test_election_care import CHECK, held, hold, resume, t
 from tests.raftd.ha.agent.test_election_faults import seeds
 from tests.raftd.ha.agent.test_election_reports import report
 
+pytestmark = pytest.mark.long
+
 __all__ = ["make_world", "three"]
 
 

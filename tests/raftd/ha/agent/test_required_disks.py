@@ -19,6 +19,8 @@ from tests.raftd.ha.agent.test_election_faults import _recovers, _usual_faults, 
 from tests.raftd.ha.agent.test_election_recovery import findings, status
 from tests.raftd.ha.disk_host import KEY, RECORD
 
+pytestmark = pytest.mark.long
+
 __all__ = ["make_world", "three"]
 DISK, ENTRY = records.unit_of("shop"), f"{keys.disks_of(UNIT)}shop"
 
