@@ -1,0 +1,42 @@
+"""Runs the README's commands on fresh hosts, and compares their output with the page."""
+
+import re
+import time
+
+from raftd import __version__
+from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.pages import follow
+from tests.hosts.package.probe import ADDRESS, Probe
+from tests.support.paths import REPOSITORY
+from tests.support.shown import is_as_shown
+
+
+def section(heading):
+    return (REPOSITORY / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def check_examples(host, text):
+    examples = re.findall(r"^# (.*)\n((?:(?!# |```).*\n)*)", text, re.MULTILINE)
+    assert examples
+    for command, shown in examples:
+        output = host.sh(f"cd /root; {command}")
+        assert is_as_shown(output, shown), f"# {command}\n{output}"
+
+
+def test_one_host_grows_into_three_with_a_virtual_ip(system, shared, tmp_path):
+    with Hosts.boot(system, shared, tmp_path) as hosts, Probe(hosts) as probe:
+        for host in hosts.values():
+            host.sh(f"cp /shared/raftd.deb /root/raftd_{__version__}_amd64.deb")
+            # Otherwise apt would read the token that `follow` provides for `raftd join`.
+            host.write("/etc/apt/apt.conf.d/90test", 'Dpkg::Use-Pty "false";')
+        check_examples(hosts["node1"], section("One host"))
+        cluster = section("Three hosts and a virtual IP")
+        follow(cluster, hosts)
+        check_examples(hosts["node3"], cluster)
+
+        assert probe.holder() == "node1"
+        since = time.monotonic()
+        hosts.cut("node1")
+        probe.wait_for_takeover(ADDRESS, "node1")
+        assert probe.report([ADDRESS], since).doubles == 0
+        assert hosts["node3"].until("raftctl kv get greeting") == "hello"
