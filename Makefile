@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
+.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -37,6 +37,7 @@ help:
 	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
 	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie'
 	@echo 'make bench-pacemaker   failover time and memory of Pacemaker on the same hosts (as root)'
+	@echo 'make docs    the manual as a searchable site, in build/docs/html'
 	@echo 'make deb     the Debian packages, in dist/'
 	@echo 'make release   packages, wheel, source archive and checksums, in dist/release; with'
 	@echo '             KEY=FINGERPRINT also a signed apt repository; REPOSITORY=DIR extends one'
@@ -76,8 +77,9 @@ test-all: check
 test-short: $(VENV)/dev.stamp
 	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.support.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
 
+# MARKED=system selects the real-time tests, and MARKED='not system' selects the others.
 test-long: $(VENV)/dev.stamp
-	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))'
+	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))$(if $(MARKED), and ($(MARKED)))'
 
 # Freezes all processes of another target, or of the tests that TESTS names, now and then.
 TARGET ?= test
@@ -131,17 +133,27 @@ bench-growth: $(VENV)/raftd.stamp
 		$(BIN)/python -m tests.bench.growth $(if $(FULL),--full) $(call option,ONLY,only) \
 		$(call option,SECONDS,seconds) $(call option,DIRECTORY,directory)
 
-# The package is built from a copy: nothing but dist/ is left behind, nothing but the copy is built.
-# Only `fetch` needs the network. Debian's own Python is meant, not one found in PATH.
+# Every warning is an error, including a broken link and a page that docs/index.md does not list.
+docs: $(VENV)/docs.stamp
+	rm -rf build/docs
+	$(BIN)/python packaging/manual_sources.py build/docs/source
+	$(BIN)/python -m sphinx --quiet --fail-on-warning --conf-dir packaging/manual \
+		--doctree-dir build/docs/doctrees build/docs/source build/docs/html
+	@echo 'The manual is at file://$(CURDIR)/build/docs/html/index.html'
+
+# The package is built from a copy: the build changes nothing in the source tree.
+# Only `fetch` and the setup of `docs` need the network. The build uses Debian's own Python.
 deb:
 	@command -v dpkg-buildpackage >/dev/null && dpkg-checkbuilddeps || { \
 		echo 'To build the package: apt-get install build-essential && apt-get build-dep ./' >&2; \
 		exit 1; }
 	PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 packaging/carry.py fetch
+	@$(MAKE) --no-print-directory docs
 	rm -rf build/deb
 	mkdir -p build/deb/raftd dist
 	cp -r LICENSE README.md CHANGELOG.md SECURITY.md pyproject.toml debian docs etc packaging \
 		raftctl raftd build/deb/raftd
+	cp -r --parents build/docs/html build/deb/raftd
 	find build/deb -name __pycache__ -prune -exec rm -r {} +
 	cd build/deb/raftd && PATH=/usr/sbin:/usr/bin:/sbin:/bin DEB_BUILD_OPTIONS="terse $$DEB_BUILD_OPTIONS" \
 		dpkg-buildpackage -b -us -uc
@@ -198,6 +210,7 @@ lock: $(VENV)/dev.stamp
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -o $(LOCK).txt pyproject.toml
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -c $(LOCK).txt --extra dev -o $(LOCK)-dev.txt pyproject.toml
 	$(PIP_COMPILE) -c $(LOCK)-build.txt -c $(LOCK).txt -c $(LOCK)-dev.txt -o $(LOCK)-bench.txt $(LOCK)-bench.in
+	$(PIP_COMPILE) -c $(LOCK)-build.txt -c $(LOCK).txt -c $(LOCK)-dev.txt -o $(LOCK)-docs.txt $(LOCK)-docs.in
 
 clean:
 	rm -rf $(VENV) build dist packaging/wheels *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis \
@@ -220,6 +233,10 @@ $(VENV)/raftd.stamp: $(VENV)/run.stamp pyproject.toml raftd/__init__.py
 $(VENV)/dev.stamp: $(VENV)/raftd.stamp $(LOCK)-dev.txt
 	$(PIP) --require-hashes --only-binary=:all: --no-binary=sdnotify --no-build-isolation \
 		-r $(LOCK)-dev.txt
+	@touch $@
+
+$(VENV)/docs.stamp: $(VENV)/raftd.stamp $(LOCK)-docs.txt
+	$(PIP) --require-hashes --only-binary=:all: -r $(LOCK)-docs.txt
 	@touch $@
 
 # The bench goes on without it.

@@ -78,51 +78,77 @@ def _context(command: click.Command, path: str) -> click.Context:
     return click.Context(command, info_name=path, help_option_names=["-h", "--help"])
 
 
-def _commands(group: click.Group, path: str, names: Collection[str] = ()) -> Iterator[str]:
+def commands_of(
+    group: click.Group, path: str, names: Collection[str] = ()
+) -> Iterator[tuple[click.Command, str]]:
+    """Yield the commands under `group` with their full names, and the groups that need a text."""
     context = click.Context(group, info_name=path)
     for name in names or sorted(group.list_commands(context)):
         command = group.get_command(context, name)
         assert command is not None
         own = f"{path} {name}"
-        if not isinstance(command, click.Group) or command.invoke_without_command:
-            yield from _command(command, own)
-        if isinstance(command, click.Group):
-            yield from _commands(command, own)
+        if not isinstance(command, click.Group):
+            yield command, own
+            continue
+        if command.invoke_without_command or notes_of(command):
+            yield command, own
+        yield from commands_of(command, own)
 
 
-def _command(command: click.Command, path: str) -> Iterator[str]:
-    context = _context(command, path)
-    usage = " ".join(command.collect_usage_pieces(context)).replace("[OPTIONS]", "")
-    yield f".SS {escaped(f'{path} {usage}'.strip())}\n"
-    yield from _prose(command.help or "")
-    yield from _options(command, path, everything=False)
+def usage_of(command: click.Command, path: str) -> str:
+    pieces = command.collect_usage_pieces(_context(command, path))
+    return " ".join(" ".join([path, *pieces]).replace("[OPTIONS]", "").split())
+
+
+def examples_of(command: click.Command) -> str:
+    """Return the examples of a command. Those of a group only repeat its commands' examples."""
     examples = inspect.cleandoc(getattr(command, "_examples", ""))
-    if examples.strip() and not isinstance(command, click.Group):  # a group's commands have them
-        yield f".PP\nExamples:\n.PP\n.RS 4\n.nf\n{escaped(examples.strip())}\n.fi\n.RE\n"
-    notes = getattr(command, "_notes", "")
-    if notes:
-        yield from _prose(notes)
+    return "" if isinstance(command, click.Group) else examples.strip()
 
 
-def _prose(text: str) -> Iterator[str]:
-    """Format click's help. A paragraph that begins with \\b keeps its line ends."""
-    for paragraph in re.split(r"\n\s*\n", inspect.cleandoc(text)):
-        if paragraph.startswith("\b"):
-            lines = paragraph.removeprefix("\b").strip("\n")
-            yield f".PP\n.nf\n{escaped(lines)}\n.fi\n"
-        else:
-            yield f".PP\n{escaped(paragraph)}\n"
+def notes_of(command: click.Command) -> str:
+    return getattr(command, "_notes", "")
 
 
-def _options(command: click.Command, path: str, *, everything: bool) -> Iterator[str]:
+def options_of(
+    command: click.Command, path: str, *, everything: bool = False
+) -> Iterator[tuple[str, str]]:
+    """Yield each option and its help. Without `everything`, omit those that all commands have."""
     context = _context(command, path)
     for parameter in command.get_params(context):
         record = parameter.get_help_record(context)
         if record is None or isinstance(parameter, click.Argument):
             continue
-        if not everything and (parameter.name in _GLOBAL or record[0].endswith("--help")):
-            continue
-        yield f".TP\n.B {escaped(record[0])}\n{escaped(record[1])}\n"
+        is_global = path.startswith("raftctl") and parameter.name in _GLOBAL
+        if everything or not (is_global or record[0].endswith("--help")):
+            yield record
+
+
+def paragraphs_of(text: str) -> Iterator[tuple[str, bool]]:
+    """Yield each paragraph of click's help, and whether it must keep its line ends (\\b)."""
+    for paragraph in filter(None, re.split(r"\n\s*\n", inspect.cleandoc(text))):
+        yield paragraph.removeprefix("\b").strip("\n"), paragraph.startswith("\b")
+
+
+def _commands(group: click.Group, program: str, names: Collection[str] = ()) -> Iterator[str]:
+    for command, path in commands_of(group, program, names):
+        yield f".SS {escaped(usage_of(command, path))}\n"
+        yield from _prose(command.help or "")
+        yield from _options(command, path, everything=False)
+        if examples := examples_of(command):
+            yield f".PP\nExamples:\n.PP\n.RS 4\n.nf\n{escaped(examples)}\n.fi\n.RE\n"
+        yield from _prose(notes_of(command))
+
+
+def _prose(text: str) -> Iterator[str]:
+    for paragraph, is_verbatim in paragraphs_of(text):
+        lines = escaped(paragraph)
+        yield f".PP\n.nf\n{lines}\n.fi\n" if is_verbatim else f".PP\n{lines}\n"
+
+
+def _options(command: click.Command, path: str, *, everything: bool) -> Iterator[str]:
+    for option, meaning in options_of(command, path, everything=everything):
+        yield f".TP\n.B {escaped(option)}\n{escaped(meaning)}\n"
 
 
 # ---- exit statuses
@@ -150,17 +176,21 @@ def events() -> Iterator[str]:
 
 
 def settings() -> Iterator[str]:
-    """Yield the comment, line and table of each setting in etc/raftd.toml."""
+    for name, value, comment in node_settings():
+        yield f".SS {name}\n" if value is None else f".TP\n.B {escaped(f'{name} = {value}')}\n"
+        yield escaped(comment).replace(" Default: ", "\n.br\nDefault: ") + "\n"
+
+
+def node_settings() -> Iterator[tuple[str, str | None, str]]:
+    """Yield the name, value and comment of each setting in etc/raftd.toml. A table has no value."""
     prefix, comment = "", list[str]()
     for line in SETTINGS.read_text(encoding="utf-8").splitlines():
         if match := re.fullmatch(r"#\[([a-z]+)\]", line):
             prefix = f"{match[1]}."
-            yield f".SS [{match[1]}]\n{escaped(' '.join(comment))}\n"
+            yield f"[{match[1]}]", None, " ".join(comment)
             comment = []
         elif (match := re.fullmatch(r"#([a-z_]+) = (.*)", line)) and comment:
-            name, value = match.groups()
-            yield f".TP\n.B {escaped(f'{prefix}{name} = {value}')}\n"
-            yield escaped(" ".join(comment)).replace(" Default: ", "\n.br\nDefault: ") + "\n"
+            yield prefix + match[1], match[2], " ".join(comment)
             comment = []
         elif line.startswith("# "):
             comment.append(line.removeprefix("# "))

@@ -1,4 +1,4 @@
-"""Builds the files of a release, and maintains a signed apt repository. See docs/design/releasing.md.
+"""Builds a release, and maintains a signed apt repository. See docs/design/releasing.md.
 
     release.py check [--key KEY [--repository DIRECTORY]]    fail if `build` cannot succeed
     release.py build [--key KEY [--repository DIRECTORY]]    dist/*.deb and HEAD -> dist/release
@@ -27,6 +27,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 OUTPUT = ROOT / "dist" / "release"
 PUBLIC_KEY = "raftd.asc"
+INDEPENDENT = ("python3-raftd", "raftd-doc")
+"""The packages that are the same for all architectures."""
 DEBIAN_PACKAGES = {"apt-ftparchive": "apt-utils", "dpkg-deb": "dpkg", "gpg": "gnupg"}
 """The package that provides a tool, if its name differs from the name of the tool."""
 
@@ -80,7 +82,7 @@ def require(tool: str) -> None:
 
 
 def check(key: str | None, repository: Path | None) -> tuple[str, list[str]]:
-    """Check the tree and the key. Return raftd's version and the file names of its two packages."""
+    """Check the tree and the key. Return raftd's version and the file names of its packages."""
     advice = f"{ROOT} is not a git checkout. Build the release in a clone of raftd's repository."
     run("git", "ls-files", "--error-unmatch", "Makefile", cwd=ROOT, advice=advice)
     if changes := run("git", "status", "--porcelain", "--untracked-files=normal", cwd=ROOT):
@@ -104,7 +106,7 @@ def check(key: str | None, repository: Path | None) -> tuple[str, list[str]]:
             f"NOTICE: CHANGELOG.md marks {version} as unreleased. Use this build only for tests.\n"
             "To publish it, first date the entry as docs/design/releasing.md describes."
         )
-    return version, [daemon, f"python3-raftd_{package_version}_all.deb"]
+    return version, [daemon, *(f"{name}_{package_version}_all.deb" for name in INDEPENDENT)]
 
 
 def versions() -> tuple[str, str, bool]:
@@ -162,7 +164,8 @@ def check_signing(key: str, repository: Path | None) -> None:
     ):
         raise Refused(
             f"{repository} is signed with another key, so its users would reject {key}. Use the "
-            f"key that `gpg --show-keys {published}` prints, or see docs/design/releasing.md to change it."
+            f"key that `gpg --show-keys {published}` prints, "
+            "or see docs/design/releasing.md to change it."
         )
 
 
@@ -241,7 +244,7 @@ def stage_package(package: Path, staged: Path, repository: Path) -> None:
     if not published.exists():
         shutil.copyfile(package, staged / "pool" / name)
     elif name.endswith("_all.deb") or published.read_bytes() == package.read_bytes():
-        # The build for each architecture produces its own python3-raftd. The first one stays.
+        # The build for each architecture produces the INDEPENDENT packages. The first ones stay.
         print(f"The repository keeps the {name} that it already has.")
     else:
         raise already_published(name, repository)

@@ -27,10 +27,12 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.workloads import keys
 from tests.support.in_memory import in_memory
 from tests.support.paths import REPOSITORY
+from tests.support.shown import is_as_shown
 from tests.support.stalls.meter import METER
 from tests.support.waiting import PATIENCE_S, wait_until
 
 README = REPOSITORY / "README.md"
+DOCS = REPOSITORY / "docs"
 TUTORIAL = REPOSITORY / "docs/tutorials/local-cluster.md"
 PAGES = (README, *sorted(set(REPOSITORY.glob("docs/**/*.md")) - {TUTORIAL}), TUTORIAL)
 """The tutorial comes last, because it kills a node."""
@@ -43,23 +45,6 @@ READING += ("raftctl doctor", "timeout 3 python3 example.py")
 """These may be repeated, because it can take a moment until they show the expected output."""
 
 _BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
-_VARYING = [
-    (re.compile(pattern), name)
-    for pattern, name in (
-        (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
-        (r"\b\d+(\.\d)? (ms|s|min|h|[KM]iB)\b", "AMOUNT"),
-        (r"AMOUNT AMOUNT", "AMOUNT"),  # "2 min 10 s"
-        (r"\b[0-9a-f]{32,}\b", "ID"),
-        (r"node\d in term \d+", "LEADER"),
-        (r"\w+@node\d", "USER"),
-        (r"/\S+(?=/raftd-)", "HOME"),
-        (r'((?:revision|created|modified|entry|up to|term)"?:? ?)\d+', r"\1N"),
-        (r"(?m)^ *\d+ +\d+ +TIME", "ENTRY"),
-        (r"(?m)^ +\d+  (?=app/)", "N "),
-        (r"\d+(?=  held|  ?sleep)", "N"),
-        (r"[ \n]+", " "),
-    )
-]
 
 
 def blocks(page: Path, language: str) -> list[str]:
@@ -74,14 +59,6 @@ def examples(page: Path) -> Iterator[tuple[str, str]]:
 
 def commands_in(text: str) -> list[tuple[str, str]]:
     return re.findall(r"^ *\$ (.*)\n((?: *(?![$#] ).*\n)*)", text, re.MULTILINE)
-
-
-def is_as_shown(output: str, shown: str) -> bool:
-    shown, dots, _ = shown.partition("...\n")
-    for pattern, name in _VARYING:
-        output, shown = pattern.sub(name, output), pattern.sub(name, shown)
-    output, shown = output.strip(), shown.strip()
-    return output.startswith(shown) if dots else output == shown
 
 
 def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
@@ -199,17 +176,22 @@ def test_the_links_lead_somewhere(page: Path) -> None:
 
 
 def test_the_index_lists_every_page() -> None:
-    listed = set(re.findall(r"\]\(([a-z-]+\.md)\)", (REPOSITORY / "docs/index.md").read_text()))
-    assert listed == {page.name for page in PAGES} - {"README.md", "index.md"}
+    listed = re.findall(r"^- \[.*?\]\((.*?)\)", (DOCS / "index.md").read_text(), re.MULTILINE)
+    expected = {*PAGES, *FOR_DEVELOPERS} - {README, DOCS / "index.md"}
+    assert sorted((DOCS / name).resolve() for name in listed) == sorted(expected)
 
 
-def test_the_pages_that_the_package_names_exist() -> None:
-    patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*.service")
-    patterns += ("etc/*.toml", "packaging/man/*", "packaging/monitoring/*", "packaging/*.catalog")
+def test_the_pages_and_sections_that_the_package_refers_to_exist() -> None:
+    patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*raftd*.*")
+    patterns += ("etc/*.toml", "packaging/*.py", "packaging/*.catalog", "Makefile")
+    patterns += tuple(f"packaging/{each}/*" for each in ("bin", "man", "monitoring", "needrestart"))
     text = "".join(file.read_text() for each in patterns for file in REPOSITORY.glob(each))
-    named = set(re.findall(r"(?<![\w-])[a-z-]+\.md\b", text.replace("\\-", "-")))
-    assert named
-    assert named <= {page.name for page in PAGES}
+    pattern = r'(?:"([A-Z][\w ]+)" in )?(?<![\w-])([a-z/-]+\.md)\b'
+    references = re.findall(pattern, text.replace("\\-", "-"))
+    assert any(section for section, _ in references)
+    for section, path in references:
+        page = (DOCS / path.rpartition("docs/")[2]).read_text()
+        assert not section or f"# {section}\n" in page, (section, path)
 
 
 def test_the_table_of_raftds_keys_has_each_one() -> None:

@@ -52,6 +52,12 @@ def test_the_locks_agree_and_have_all_dependencies() -> None:
     assert pins(BUILD).keys() == {"pip", "setuptools"}
 
 
+def test_the_tools_of_the_manual_change_no_other_version() -> None:
+    docs = pins("requirements-docs.txt")
+    for other in map(pins, (BUILD, DEVELOP, BENCH)):
+        assert docs | other == other | docs
+
+
 def test_what_only_the_bench_needs_changes_no_other_version() -> None:
     wanted = re.findall(
         r"^[a-z].*", (PACKAGING / "requirements-bench.in").read_text(), re.MULTILINE

@@ -133,7 +133,8 @@ def whole_tree(tmp_path: Path) -> Path:
     shutil.copytree(REPOSITORY, tree, ignore=shutil.ignore_patterns(*GENERATED))
     commit(tree, changelogs(f"{__version__} (unreleased)", f"({__version__}) UNRELEASED"))
     package(tree / "dist", "raftd", __version__, own_architecture())
-    package(tree / "dist", "python3-raftd", __version__, "all")
+    for name in ("python3-raftd", "raftd-doc"):
+        package(tree / "dist", name, __version__, "all")
     return tree
 
 
@@ -149,7 +150,11 @@ def test_a_release_is_complete_and_pip_installs_it(
     assert f"NOTICE: CHANGELOG.md marks {__version__} as unreleased" in done.stdout
 
     wheel, archive = f"raftd-{__version__}-py3-none-any.whl", f"raftd-{__version__}.tar.gz"
-    names = {wheel, archive, f"python3-raftd_{__version__}_all.deb"}
+    names = {
+        wheel,
+        archive,
+        *(f"{name}_{__version__}_all.deb" for name in ("python3-raftd", "raftd-doc")),
+    }
     names.add(f"raftd_{__version__}_{own_architecture()}.deb")
     assert {file.name for file in release.iterdir()} == {*names, "SHA256SUMS"}
     checked = output("sha256sum", "--check", "SHA256SUMS", cwd=release)

@@ -31,7 +31,7 @@ class Keyring:
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
     def generate(self, name: str, *options: str) -> str:
-        """Generate a key of the kind that docs/design/releasing.md recommends. Return its fingerprint."""
+        """Generate a key as docs/design/releasing.md recommends. Return its fingerprint."""
         gpg = ("gpg", "--batch", "--status-fd=1", "--passphrase=", *options)
         done = self.run(*gpg, "--quick-generate-key", name, "ed25519", "sign", "3y")
         assert done.returncode == 0, done.stderr

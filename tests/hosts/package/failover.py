@@ -14,9 +14,9 @@
     idle           the CPU use of the idle hosts, compared with the previous release
     load           CPU and disk load with network blackouts
 
-It prints each result when it is known, and a table at the end. docs/reference/performance.md describes the
-method. The exit status is 1 if a row could not be measured, if two hosts had one of raftd's
-addresses, or if a fault that must move nothing has interrupted an address or service of raftd.
+It prints each result when it is known, and a table at the end. docs/reference/performance.md
+describes the method. The exit status is 1 if a row could not be measured, if two hosts had one of
+raftd's addresses, or if a fault that must move nothing has interrupted an address or service.
 """
 
 import argparse

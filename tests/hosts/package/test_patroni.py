@@ -1,4 +1,4 @@
-"""The commands of docs/store/patroni.md, taken from that page, make a database that survives a host.
+"""The commands of docs/store/patroni.md make a database that survives a host.
 Those of docs/install/recipes.md give its primary an address."""
 
 import re
