@@ -17,7 +17,7 @@ from raftd.offline.stopped import Stopped
 from raftd.offline.survey import SegmentFound, Survey, entries_in, survey
 from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import replay, state_hash
-from raftd.state_machine.kv import describe
+from raftd.state_machine.kv import describe, writers
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch
 from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
@@ -207,6 +207,8 @@ def _range(text: str) -> tuple[int, int]:
 
 def _user(uid: int) -> str:
     """Return the local user name for `uid`, or the number if it has none, as raftctl does."""
+    if uid == writers.NO_USER:
+        return "client"
     try:
         return pwd.getpwuid(uid).pw_name
     except (KeyError, OverflowError):

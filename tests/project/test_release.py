@@ -128,7 +128,7 @@ def indexed(repository: Path) -> set[str]:
 
 @pytest.fixture
 def whole_tree(tmp_path: Path) -> Path:
-    """A checkout of all of raftd as an unreleased version, with two packages in dist/."""
+    """A checkout of all of raftd as an unreleased version, with its packages in dist/."""
     tree = tmp_path / "tree"
     shutil.copytree(REPOSITORY, tree, ignore=shutil.ignore_patterns(*GENERATED))
     commit(tree, changelogs(f"{__version__} (unreleased)", f"({__version__}) UNRELEASED"))

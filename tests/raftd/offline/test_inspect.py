@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from raftd.ha.base import formats
+from raftd.offline import inspect
 from raftd.storage.snapshots import file_name
 from tests.raftd.offline.node import raftd
 
@@ -60,6 +62,11 @@ def test_entries(directory: Path) -> None:
     assert [line.split()[0] for line in result.stdout.splitlines()] == ["INDEX", "3", "4", "5"]
     assert "put key4, 60 bytes" in result.stdout
     assert "root@n1" in result.stdout, "users have names, as in `raftctl log`"
+
+
+@pytest.mark.parametrize("uid", [0, 123_456_789, formats.REMOTE_UID])
+def test_writers_have_the_same_names_as_in_raftctl(uid):
+    assert inspect._user(uid) == formats.who(uid, None)
 
 
 @pytest.mark.parametrize(
