@@ -17,8 +17,8 @@ from tests.simulation.stage import play
 from tests.simulation.world import World
 
 pytestmark = pytest.mark.xdist_group("simulation")  # one process counts the faults of all seeds
-BATCH = 5
-BATCHES = 7
+BATCH = 2
+BATCHES = 18
 
 
 @pytest.mark.parametrize(

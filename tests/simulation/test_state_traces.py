@@ -16,6 +16,8 @@ from tests.simulation.plan import plan
 from tests.simulation.state_trace import StateTrace
 from tests.simulation.world import World
 
+pytestmark = pytest.mark.long
+
 FAULTS = {
     *("partition", "isolation", "one-way cut", "pause", "kill", "clean restart", "old leader"),
     *("leadership transfer", "clock rate", "standstill", "late votes"),
@@ -46,7 +48,6 @@ def is_specified(line):
     return not event["msg"]["entries"] or event["msg"]["index"] >= event["state"]["commit"]
 
 
-@pytest.mark.long
 def test_the_specification_allows_the_whole_trace() -> None:
     """pitfalls 1, 5, 25, 26 and 35: this specification is independent of raftd."""
     counts: Counter[str] = Counter()
@@ -58,7 +59,6 @@ def test_the_specification_allows_the_whole_trace() -> None:
     assert counts["InitState"] > sum(plan(seed).nodes for seed in SEEDS), "some have started again"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 3, 4])
 def test_a_trace_changes_nothing_but_promises(seed, monkeypatch) -> None:
     """A traced node gives no promises, because the specification has none."""
@@ -85,7 +85,6 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("what", CHANGES)
-@pytest.mark.long
 def test_a_changed_number_is_refused(what: str) -> None:
     pattern, by = CHANGES[what]
     lines = list(traced(EVENTFUL))

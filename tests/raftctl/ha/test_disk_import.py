@@ -12,6 +12,8 @@ from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
 from tests.raftd.ha.disk_host import ME, RECORD, host
 
+pytestmark = pytest.mark.long
+
 __all__ = ["host"]
 BLANK = rules.View(rules.CONNECTED, False, rules.INCONSISTENT, rules.INCONSISTENT)
 USE = ("disks", "use", "shop", "--mkfs")

@@ -218,6 +218,7 @@ async def locked_session(leases: Leases) -> tuple[int, int]:
     return session.id, inherited
 
 
+@pytest.mark.long
 async def test_a_session_goes_on_until_its_file_is_free(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -25,6 +25,8 @@ from tests.raftd.node.cluster import Cluster, Host, running, until
 from tests.raftd.node.test_forwarding import on_answers
 from tests.raftd.node.test_snapshots import SMALL, grow
 
+pytestmark = pytest.mark.long
+
 small_logs = partial(running, raft=SMALL, segment_bytes=8192, snapshot_log_bytes=32_768)
 PATIENT = 1000
 SWAP = Txn((), (Get(b"a"), Put(b"a", b"new")))

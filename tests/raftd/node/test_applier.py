@@ -133,6 +133,7 @@ async def test_a_read_that_waits_for_the_state_says_so(
         assert await follower.get("a") == "2"
 
 
+@pytest.mark.long
 async def test_the_log_is_gone_that_is_to_be_applied(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -238,6 +238,7 @@ async def test_a_leader_that_was_replaced_answers_nothing(
         assert await answer is None
 
 
+@pytest.mark.long
 async def test_the_answer_to_the_most_commands_fits_into_a_message(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

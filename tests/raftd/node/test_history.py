@@ -145,6 +145,7 @@ async def test_nothing_applied_nothing_taken(autojump_clock: MockClock, tmp_path
             await cluster["n1"].node.take_snapshot()
 
 
+@pytest.mark.long
 async def test_a_dead_follower_does_not_let_the_log_grow(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -38,6 +38,7 @@ async def caught_up(cluster: Cluster, leader: Host, name: str) -> None:
     await until(lambda: cluster[name].node.applier.applied_index >= last)
 
 
+@pytest.mark.long
 async def test_the_log_stays_bounded(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 59"""
     async with running(
@@ -57,6 +58,7 @@ async def test_the_log_stays_bounded(autojump_clock: MockClock, tmp_path: Path) 
         assert await cluster["n3"].get("k299", timeout=30) == "v" * 500
 
 
+@pytest.mark.long
 async def test_a_follower_behind_the_log_gets_the_snapshot(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -83,6 +85,7 @@ async def test_a_follower_behind_the_log_gets_the_snapshot(
         assert await cluster[late].get("k7", timeout=30) == "v" * 500
 
 
+@pytest.mark.long
 async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -114,6 +117,7 @@ async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
 
 
 @pytest.mark.parametrize("bad", ["garbage", "nothing", "another state"])
+@pytest.mark.long
 async def test_a_snapshot_that_is_no_state_is_asked_for_again(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture, bad: str
 ) -> None:
@@ -188,6 +192,7 @@ async def left_behind(cluster: Cluster, name: str) -> Host:
 
 
 @pytest.mark.parametrize("asked", [True, False], ids=["asked for", "as the log grows"])
+@pytest.mark.long
 async def test_a_snapshot_taken_here_is_overtaken_by_the_leaders(
     autojump_clock: MockClock, tmp_path: Path, asked: bool
 ) -> None:

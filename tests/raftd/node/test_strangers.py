@@ -174,6 +174,7 @@ async def test_a_new_node_tells_how_it_stands_and_nothing_else(
         )
 
 
+@pytest.mark.long
 async def test_invented_names_take_no_room(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -16,6 +16,8 @@ from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
 from raftd.state_machine.kv.outcome import Done
 from tests.raftd.node.cluster import Cluster, Host, running, until
 
+pytestmark = pytest.mark.long
+
 MUCH = 64 << 10
 
 

@@ -227,6 +227,7 @@ def test_an_empty_directory_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("snapshot", "compact"), [(0, False), (45, False), (75, True)])
+@pytest.mark.long
 def test_a_repair_of_any_flipped_byte_tells_the_truth(
     tmp_path: Path, snapshot: int, compact: bool
 ) -> None:

@@ -191,6 +191,7 @@ def test_the_address_returns_without_a_failure_if_the_resumed_agent_still_has_th
     assert (two["node1"].starts, two.states()["node1"]) == (1, "runs")
 
 
+@pytest.mark.long
 def test_a_held_address_stays_without_its_agent_and_has_a_deadline_again_afterwards(two):
     hold(two, "node1")
     two.run(2)

@@ -10,6 +10,8 @@ from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 
+pytestmark = pytest.mark.long
+
 __all__ = ["make_world"]
 
 LEASE_S = 19.0
