@@ -2,11 +2,7 @@
 
 import pytest
 
-from tests.simulation import (
-    discovery,
-    stories,
-    stories_keys,
-)
+from tests.simulation import discovery, stories, stories_keys
 from tests.simulation.stage import play
 
 STORIES = discovery.stories(without=(stories, stories_keys))

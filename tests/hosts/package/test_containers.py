@@ -55,11 +55,13 @@ def hosts(request, system, shared, tmp_path):
         yield hosts
 
 
-def follow_recipe(hosts, heading):
+def follow_recipe(hosts, heading, *, has_units_add=True):
     for host in hosts.values():
         host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
     sections = (DOCS / "ha/containers.md").read_text().split("\n## ")
     (section,) = (each for each in sections if each.startswith(f"{heading}\n"))
+    if not has_units_add:
+        section = section.replace("raftctl units add ", "systemctl enable --now raftd-elect@")
     follow(section, hosts, "IMAGE=localhost/work")
     hosts["node1"].until(WORKS)
 
@@ -183,7 +185,7 @@ def test_an_unprotected_client_is_reported_and_its_stop_commands_are_spared(host
 
 @pytest.mark.parametrize("hosts", [FOURTH], indirect=True)
 def test_an_agent_of_0_3_is_reported_until_it_is_replaced(hosts):
-    follow_recipe(hosts, "Docker")
+    follow_recipe(hosts, "Docker", has_units_add=False)
     container = hosts["node1"].sh(WORKS)
     for node, host in hosts.items():
         host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")

@@ -292,7 +292,6 @@ def test_a_unit_that_fails_on_one_host_settles_on_another(world: World) -> None:
     assert world["node2"].starts == 1
 
 
-@pytest.mark.long  # 800 virtual seconds take over 10 s
 def test_a_unit_that_fails_everywhere_is_started_less_and_less_often(world: World) -> None:
     for machine in world.machines.values():
         machine.lives_s = 0.5
