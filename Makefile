@@ -11,7 +11,7 @@ endif
 VENV := .venv
 BIN := $(VENV)/bin
 LOCK := packaging/requirements
-PIP := $(BIN)/python -I -m pip install --quiet --disable-pip-version-check --no-user --no-compile
+PIP := $(BIN)/python -I -m pip install --quiet --disable-pip-version-check --no-user
 UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
