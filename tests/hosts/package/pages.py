@@ -34,7 +34,11 @@ def follow(text, hosts, variables=""):
     return said.stdout + said.stderr
 
 
-def recipe(heading):
-    sections = (DOCS / "install/recipes.md").read_text().split("\n## ")
-    (section,) = (each for each in sections if each.startswith(heading))
+def section_of(page, heading):
+    """Return the only second-level section of `page` that begins with `heading`."""
+    (section,) = (each for each in page.read_text().split("\n## ") if each.startswith(heading))
     return section
+
+
+def recipe(heading):
+    return section_of(DOCS / "install/recipes.md", heading)

@@ -14,7 +14,7 @@ from tests.compatibility.upgrade.history import FOURTH
 from tests.hosts.package import debian, earlier
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.pages import DOCS, follow
+from tests.hosts.package.pages import DOCS, follow, section_of
 from tests.hosts.package.test_sets import install
 
 pytestmark = pytest.mark.long
@@ -58,8 +58,7 @@ def hosts(request, system, shared, tmp_path):
 def follow_recipe(hosts, heading, *, has_units_add=True):
     for host in hosts.values():
         host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
-    sections = (DOCS / "ha/containers.md").read_text().split("\n## ")
-    (section,) = (each for each in sections if each.startswith(f"{heading}\n"))
+    section = section_of(DOCS / "ha/containers.md", f"{heading}\n")
     if not has_units_add:
         section = section.replace("raftctl units add ", "systemctl enable --now raftd-elect@")
     follow(section, hosts, "IMAGE=localhost/work")

@@ -5,14 +5,12 @@ import time
 
 from raftd import __version__
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.pages import follow
+from tests.hosts.package.pages import follow, section_of
 from tests.hosts.package.probe import ADDRESS, Probe
 from tests.support.paths import REPOSITORY
 from tests.support.shown import is_as_shown
 
-
-def section(heading):
-    return (REPOSITORY / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+README = REPOSITORY / "README.md"
 
 
 def check_examples(host, text):
@@ -29,8 +27,8 @@ def test_one_host_grows_into_three_with_a_virtual_ip(system, shared, tmp_path):
             host.sh(f"cp /shared/raftd.deb /root/raftd_{__version__}_amd64.deb")
             # Otherwise apt would read the token that `follow` provides for `raftd join`.
             host.write("/etc/apt/apt.conf.d/90test", 'Dpkg::Use-Pty "false";')
-        check_examples(hosts["node1"], section("One host"))
-        cluster = section("Three hosts and a virtual IP")
+        check_examples(hosts["node1"], section_of(README, "One host\n"))
+        cluster = section_of(README, "Three hosts and a virtual IP\n")
         follow(cluster, hosts)
         check_examples(hosts["node3"], cluster)
 
