@@ -234,7 +234,7 @@ def observe(stack):
             hosts()
         run(LAST, other=other)
         raftctl("drain --force --timeout 1")  # waits in vain for a successor, but only once
-        run("drain --force")
+        run("drain --force; drain --strict --timeout 1")
     whole("raftd inspect data --json")
     if has_tokens:
         tokens(stack, has_passwords)

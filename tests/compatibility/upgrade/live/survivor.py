@@ -1,6 +1,6 @@
-"""A program for any release: `survivor.py MODULE LIBRARY NEW`.
+"""A program for any release: `survivor.py MODULES LIBRARY NEW`.
 
-It imports MODULE from the directory LIBRARY, and replaces that directory with NEW, as an upgrade
+It imports MODULES from the directory LIBRARY, and replaces that directory with NEW, as an upgrade
 does. It then does everything with the files that a running process could still do: it executes each
 import inside a function of the loaded modules, and prints the imported names.
 """
@@ -12,6 +12,10 @@ from pathlib import Path
 
 AT_STARTUP = {"cli", "completion", "options", "drop_in", "display"}
 """Imports in these modules, or of these modules, precede anything that a command waits for."""
+IN_SHORT_COMMANDS = {"as_text", "failback", "pages", "Steps"}
+"""Only `metrics`, `status`, `kv range` and `kv delete` import these names, as they begin."""
+DISPATCHER = "raftd.ha.disk.main"
+"""This module imports the code of one action, and then runs only that action."""
 
 
 def late_imports(module):
@@ -19,7 +23,7 @@ def late_imports(module):
         for node in ast.walk(function) if isinstance(function, ast.FunctionDef) else ():
             if isinstance(node, ast.ImportFrom) and node.module.startswith("raft"):
                 names = {module.__name__.rpartition(".")[2], *(each.name for each in node.names)}
-                if not names & AT_STARTUP:
+                if not names & (AT_STARTUP | IN_SHORT_COMMANDS) and module.__name__ != DISPATCHER:
                     yield ast.unparse(node)
 
 
@@ -39,11 +43,14 @@ def use(imported):
         assert imported["Keys"](b"app/", limit=1).next_call().method.endswith("Range")
     if "child" in imported:
         assert imported["child"].run(["sh", "-c", "exit 3"]) == 3
+    if "lock_memory" in imported:
+        assert isinstance(imported["lock_memory"](), str)
 
 
-entry_point, library, new = sys.argv[1:]
+entry_points, library, new = sys.argv[1:]
 sys.path.insert(0, library)
-import_module(entry_point)
+for entry_point in entry_points.split():
+    import_module(entry_point)
 loaded = [module for name, module in sys.modules.items() if name.startswith("raft")]
 assert all(module.__file__.startswith(library) for module in loaded)
 statements = {statement for module in loaded for statement in late_imports(module)}

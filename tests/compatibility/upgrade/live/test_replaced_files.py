@@ -8,10 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, THIRD, source
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, THIRD, source
+from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.paths import REPOSITORY
 
 SYSTEMCTL = "#!/bin/sh\necho Id=raftd@node1.service; echo ActiveState=inactive\n"
+WAITING_COMMANDS = (
+    *("cluster.leader", "cluster.members", "cluster.reseed", "monitoring.events", "monitoring.top"),
+    *("ha.disks", "ha.drain", "ha.elect", "ha.once", "ha.reboot", "ha.restart", "ha.units"),
+    *("ha.units_add", "ha.units_hold", "ha.units_remove"),
+    *("store.kv_watch", "store.lock", "store.log", "store.snapshot"),
+)
+"""The modules of the commands of 0.5.0 that can run for a long time."""
 
 
 def install(release, library):
@@ -22,6 +30,24 @@ def install(release, library):
     if release == CURRENT:
         shutil.copytree(REPOSITORY / "packaging/compat", library, dirs_exist_ok=True)
     return library
+
+
+def survive(directory, release, program, *words):
+    """Run a program that replaces the release with the current code, and return its output."""
+    old, new = install(release, directory / "library"), install(CURRENT, directory / "new")
+    (directory / "systemctl").write_text(SYSTEMCTL)
+    (directory / "systemctl").chmod(0o755)
+    return subprocess.check_output(
+        [sys.executable, Path(__file__).with_name(program), *words, old, new],
+        cwd=directory,
+        env=os.environ | {"PATH": f"{directory}:{os.environ['PATH']}"},
+        text=True,
+    )
+
+
+def late_imports(directory, release, modules):
+    """Perform the late imports of the modules after an upgrade, and return the imported names."""
+    return set(survive(directory, release, "survivor.py", modules).split())
 
 
 @pytest.mark.parametrize(
@@ -39,13 +65,28 @@ def install(release, library):
     ],
 )
 def test_a_running_process_finds_all_that_it_loads_later(tmp_path, release, module, expected):
-    old, new = install(release, tmp_path / "library"), install(CURRENT, tmp_path / "new")
-    (tmp_path / "systemctl").write_text(SYSTEMCTL)
-    (tmp_path / "systemctl").chmod(0o755)
-    imported = subprocess.check_output(
-        [sys.executable, Path(__file__).with_name("survivor.py"), f"raftctl.{module}", old, new],
-        cwd=tmp_path,
-        env=os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"},
-        text=True,
-    )
-    assert set(imported.split()) >= set(expected.split())
+    assert late_imports(tmp_path, release, f"raftctl.{module}") >= set(expected.split())
+
+
+@pytest.mark.parametrize(
+    ("modules", "expected"),
+    [
+        ("raftd.ha.agent.main", set()),
+        ("raftd.ha.address.main", set()),
+        ("raftd.ha.fence.main", {"lock_memory"}),
+        ("raftd.ha.disk.main raftd.ha.disk.replica raftd.ha.local.host", set()),
+        (" ".join(f"raftctl.commands.{each}" for each in WAITING_COMMANDS), set()),
+    ],
+    ids=["agent", "address", "fence", "replica", "commands"],
+)
+def test_a_process_of_0_5_loads_only_the_listed_names_later(tmp_path, modules, expected):
+    assert late_imports(tmp_path, SIXTH, modules) == expected
+
+
+@pytest.mark.parametrize("release", [FIFTH, SIXTH])
+def test_a_program_can_use_the_rest_of_the_library_after_the_upgrade(tmp_path, release):
+    with cluster_of(release, 1).start() as cluster:
+        node = cluster.wait_for_leader()
+        for loaded in ("nothing", "Client", "AsyncClient"):
+            output = survive(tmp_path / loaded, release, "library_survivor.py", loaded, node.socket)
+            assert output.split() == ["Client", "AsyncClient"]
