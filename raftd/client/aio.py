@@ -8,9 +8,10 @@ from typing import Self
 
 from raftd.client import calls, deleting
 from raftd.client.aio_network import AnyioNetwork
+from raftd.client.history import HistoryPager
 from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
-from raftd.client.paging import Keys, Past
+from raftd.client.paging import Keys
 from raftd.client.pool import Pool
 from raftd.client.position import Position
 from raftd.client.values import (
@@ -93,9 +94,9 @@ class AsyncClient:
         limit: int | None = None,
         timeout: float | None = None,
     ) -> AsyncIterator[Event]:
-        past = Past(key, prefix=prefix, before=before, limit=limit)
-        while (call := past.next_call()) is not None:
-            for event in past.take(await self._pool.do(call, timeout)):
+        pager = HistoryPager(key, prefix=prefix, before=before, limit=limit)
+        while (call := pager.next_call()) is not None:
+            for event in pager.take(await self._pool.do(call, timeout)):
                 yield event
 
     async def txn(

@@ -22,7 +22,7 @@ not use up the daemon's connections."""
 
 class AnyioNetwork:
     def __init__(self) -> None:
-        self._room = anyio.Semaphore(MAX_CALLS)
+        self._slots = anyio.Semaphore(MAX_CALLS)
 
     async def connect(self, path: str, deadline: Deadline) -> Connection:
         """Connect to the socket at `path`. Raises NoDaemon, NotAdmitted, TimedOut."""
@@ -45,16 +45,16 @@ class AnyioNetwork:
     @asynccontextmanager
     async def room(self, deadline: Deadline) -> AsyncIterator[None]:
         """Wait until there are fewer than MAX_CALLS other calls. Raises TimedOut."""
-        has_room = False
+        acquired = False
         with anyio.move_on_after(deadline.left()):
-            await self._room.acquire()
-            has_room = True
-        if not has_room:
+            await self._slots.acquire()
+            acquired = True
+        if not acquired:
             raise deadline.passed()
         try:
             yield
         finally:
-            self._room.release()
+            self._slots.release()
 
 
 class _Stream:

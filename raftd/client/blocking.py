@@ -23,7 +23,7 @@ from raftd.client.errors import CallError
 T = TypeVar("T")
 
 _MAX_FILES = 2
-_LONGEST_WAIT = 1.0
+_MAX_BLOCK_S = 1.0
 """Seconds. If Ctrl-C arrives just before a blocking call, Python notices it only afterward."""
 
 
@@ -134,7 +134,7 @@ class _Stream:
     async def receive(self, deadline: Deadline) -> bytes:
         data = None
         while data is None:
-            self._socket.settimeout(min(deadline.left() or _LONGEST_WAIT, _LONGEST_WAIT))
+            self._socket.settimeout(min(deadline.left() or _MAX_BLOCK_S, _MAX_BLOCK_S))
             try:
                 data, files, _, _ = socket.recv_fds(self._socket, RECEIVE_BYTES, _MAX_FILES)
             except TimeoutError:
@@ -169,9 +169,9 @@ def _connect(path: str, deadline: Deadline) -> socket.socket:
     try:
         # When the daemon's listen backlog is full, the kernel admits clients that block in
         # connect(2), in order. With Python's own timeout, connect would fail instead of blocking.
-        _let_block(connection, deadline.left())
+        _set_send_timeout(connection, deadline.left())
         connection.connect(path)
-        _let_block(connection, None)
+        _set_send_timeout(connection, None)
     except BaseException as error:
         connection.close()
         if isinstance(error, BlockingIOError):
@@ -182,7 +182,7 @@ def _connect(path: str, deadline: Deadline) -> socket.socket:
     return connection
 
 
-def _let_block(connection: socket.socket, seconds: float | None) -> None:
+def _set_send_timeout(connection: socket.socket, seconds: float | None) -> None:
     """Set the kernel's timeout for connecting and sending: SO_SNDTIMEO in socket(7)."""
     microseconds = 0 if seconds is None else max(1, int(seconds * 1e6))
     timeval = struct.pack("@ll", *divmod(microseconds, 10**6))

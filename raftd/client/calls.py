@@ -20,9 +20,9 @@ from raftd.client.values import (
     Deleted,
     Event,
     Get,
-    Held,
     Item,
     LeaseOf,
+    LeaseState,
     Operation,
     Outcome,
     Put,
@@ -82,7 +82,7 @@ class KeysPage:
 
 
 @dataclass(frozen=True, slots=True)
-class PastPage:
+class HistoryPage:
     """One page of history, newest event first."""
 
     events: tuple[Event, ...]
@@ -90,17 +90,17 @@ class PastPage:
 
 
 def put(key: Text, value: Text, lease: LeaseOf | None) -> Call[Written]:
-    parameters = _given(key=wire(key), value=wire(value), lease=_id(lease))
+    parameters = _specified(key=wire(key), value=wire(value), lease=_id(lease))
     return Call(f"{KV}.Put", parameters, _written, changes=True)
 
 
 def get(key: Text, revision: int | None, *, stale: bool) -> Call[Item | None]:
-    parameters = _given(key=wire(key), revision=revision, stale=stale)
+    parameters = _specified(key=wire(key), revision=revision, stale=stale)
     return Call(f"{KV}.Get", parameters, _found)
 
 
 def delete(key: Text, *, prefix: bool) -> Call[Deleted]:
-    parameters = _given(key=wire(key), prefix=prefix)
+    parameters = _specified(key=wire(key), prefix=prefix)
     return Call(f"{KV}.Delete", parameters, _deleted, changes=True)
 
 
@@ -112,7 +112,7 @@ def keys(
     revision: int | None = None,
     stale: bool = False,
 ) -> Call[KeysPage]:
-    parameters = _given(
+    parameters = _specified(
         prefix=wire(prefix),
         after=None if after is None else wire(after),
         limit=PAGE if limit is None else min(limit, PAGE),
@@ -122,15 +122,15 @@ def keys(
     return Call(f"{KV}.Range", parameters, _keys)
 
 
-def history(key: Text, *, prefix: bool, before: int | None, limit: int | None) -> Call[PastPage]:
+def history(key: Text, *, prefix: bool, before: int | None, limit: int | None) -> Call[HistoryPage]:
     count = PAGE if limit is None else min(limit, PAGE)
-    parameters = _given(key=wire(key), prefix=prefix, before=before, limit=count)
-    return Call(f"{KV}.History", parameters, _past)
+    parameters = _specified(key=wire(key), prefix=prefix, before=before, limit=count)
+    return Call(f"{KV}.History", parameters, _history_page)
 
 
 def watch(key: Text, *, prefix: bool, after: int | None) -> Call[Change]:
     """Build the call that starts a watch. Each reply has one change, or only reports progress."""
-    return Call(f"{KV}.Watch", _given(key=wire(key), prefix=prefix, after=after), _change)
+    return Call(f"{KV}.Watch", _specified(key=wire(key), prefix=prefix, after=after), _change)
 
 
 def txn(transaction: Txn) -> Call[Outcome]:
@@ -138,16 +138,16 @@ def txn(transaction: Txn) -> Call[Outcome]:
     return Call(f"{KV}.Txn", _transaction(transaction), _outcome, changes=changes)
 
 
-def grant(ttl: float) -> Call[Held]:
+def grant(ttl: float) -> Call[LeaseState]:
     parameters = {"ttl_ms": round(ttl * 1000)}
     # Safe to retry: a duplicate lease is never used, and expires.
-    return Call(f"{LEASES}.Grant", parameters, _held)
+    return Call(f"{LEASES}.Grant", parameters, _lease_state)
 
 
-def keep_alive(lease: int, *, grace: bool = False) -> Call[Held]:
+def keep_alive(lease: int, *, grace: bool = False) -> Call[LeaseState]:
     """Build a renewal. `grace` requests 10 s more than the TTL; daemons that do not support direct
     leases reject it."""
-    return Call(f"{LEASES}.KeepAlive", _given(lease=lease, grace=grace), _held)
+    return Call(f"{LEASES}.KeepAlive", _specified(lease=lease, grace=grace), _lease_state)
 
 
 def revoke(lease: int) -> Call[bool]:
@@ -155,7 +155,7 @@ def revoke(lease: int) -> Call[bool]:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class LockRequest:
     """A session's request for a lock, which up to `holders` sessions can hold at a time.
 
     `process` identifies the requester to administrators. For `file` and `keep`, see
@@ -172,24 +172,24 @@ class Wish:
 def session(
     resume: int | None,
     seconds: float | None = None,
-    wish: Wish | None = None,
+    request: LockRequest | None = None,
     ttl: float | None = None,
     reserve: float = 0.0,
-) -> Call[Held]:
+) -> Call[LeaseState]:
     """Build the call that opens or resumes a session within `seconds`. Each reply reports until
     when the session is valid."""
-    parameters = _given(
+    parameters = _specified(
         resume=resume, timeout_ms=None if seconds is None else daemon_timeout_ms(seconds)
     )
     if ttl is not None and resume is None:
         parameters |= {"ttl_ms": round(ttl * 1000), "reserve_ms": int(reserve * 1000)}
-    if wish is not None:
-        file = wish.file and resume is None
-        process, holders = wire(wish.process), None if wish.holders == 1 else wish.holders
-        parameters |= _given(
-            lock=wire(wish.lock), holders=holders, process=process, file=file, keep=wish.keep
+    if request is not None:
+        file = request.file and resume is None
+        process, holders = wire(request.process), None if request.holders == 1 else request.holders
+        parameters |= _specified(
+            lock=wire(request.lock), holders=holders, process=process, file=file, keep=request.keep
         )
-    return Call(f"{LEASES}.Session", parameters, _held)
+    return Call(f"{LEASES}.Session", parameters, _lease_state)
 
 
 def wire(text: Text) -> str:
@@ -203,7 +203,7 @@ def text(key: Text) -> str:
     return key if isinstance(key, str) else key.decode("utf-8", "surrogateescape")
 
 
-def _given(**parameters: Any) -> Parameters:
+def _specified(**parameters: Any) -> Parameters:
     """Return the parameters without those that are None or False, the interface's defaults."""
     return {
         name: value
@@ -231,7 +231,7 @@ def _transaction(transaction: Txn) -> Parameters:
 
 
 def _comparison(compare: Compare) -> Parameters:
-    return {"key": wire(compare.key), "is": compare.operator} | _given(
+    return {"key": wire(compare.key), "is": compare.operator} | _specified(
         value=None if compare.value is None else wire(compare.value),
         version=compare.version,
         created=compare.created,
@@ -244,11 +244,11 @@ def _comparison(compare: Compare) -> Parameters:
 def _operation(operation: Operation) -> Parameters:
     match operation:
         case Put(key, value, lease=lease):
-            return _given(put=wire(key), value=wire(value), lease=_id(lease))
+            return _specified(put=wire(key), value=wire(value), lease=_id(lease))
         case Delete(key, prefix=prefix, limit=limit):
-            return _given(delete=wire(key), prefix=prefix, limit=limit)
+            return _specified(delete=wire(key), prefix=prefix, limit=limit)
         case Get(key, prefix=prefix, limit=limit):
-            return _given(get=wire(key), prefix=prefix, limit=limit)
+            return _specified(get=wire(key), prefix=prefix, limit=limit)
         case Txn():
             return {"txn": _transaction(operation)}
 
@@ -270,8 +270,8 @@ def _keys(reply: Parameters) -> KeysPage:
     return KeysPage(items, reply["more"] is True, _number(reply, "revision"))
 
 
-def _past(reply: Parameters) -> PastPage:
-    return PastPage(_events(reply), reply["more"] is True)
+def _history_page(reply: Parameters) -> HistoryPage:
+    return HistoryPage(_events(reply), reply["more"] is True)
 
 
 def _change(reply: Parameters) -> Change:
@@ -291,12 +291,14 @@ def _result(fields: Parameters) -> Result:
     return Result(items, fields["more"] is True, _number(fields, "deleted"), txn)
 
 
-def _held(reply: Parameters) -> Held:
+def _lease_state(reply: Parameters) -> LeaseState:
     ttl, until = _number(reply, "ttl_ms") / 1000, _number(reply, "until_ms") / 1000
     waiting, token = (
         None if reply.get(name) is None else _number(reply, name) for name in ("waiting", "token")
     )
-    return Held(_number(reply, "lease"), ttl, until, waiting, token, reply.get("direct") is True)
+    return LeaseState(
+        _number(reply, "lease"), ttl, until, waiting, token, reply.get("direct") is True
+    )
 
 
 def _events(reply: Parameters) -> tuple[Event, ...]:

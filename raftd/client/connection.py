@@ -118,11 +118,11 @@ class Connection:
         """
         try:
             while (reply := self._protocol.next_reply()) is None:
-                self._take(await self._stream.receive(deadline))
+                self._feed(await self._stream.receive(deadline))
         except NoAnswer as error:
             error.sent = self._sent
             raise
-        return _unless_failed(reply)
+        return _raise_for_error(reply)
 
     def receive_now(self) -> Reply | None:
         """Return the next reply if it has arrived, or else None. Raises like `receive`."""
@@ -130,10 +130,10 @@ class Connection:
             data = self._stream.receive_now()
             if data is None:
                 return None
-            self._take(data)
-        return _unless_failed(reply)
+            self._feed(data)
+        return _raise_for_error(reply)
 
-    def _take(self, data: bytes) -> None:
+    def _feed(self, data: bytes) -> None:
         if not data:
             raise Disconnected(self._path, "it closed the connection before responding")
         self._protocol.receive(data)
@@ -152,7 +152,7 @@ class Connection:
         await self._stream.aclose()
 
 
-def _unless_failed(reply: Reply) -> Reply:
+def _raise_for_error(reply: Reply) -> Reply:
     if reply.error:
         raise CallError(reply.error, reply.parameters)
     return reply

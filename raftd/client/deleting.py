@@ -1,6 +1,6 @@
 """`delete`: removes a key or a prefix, in batches if one transaction cannot change that many keys.
 
-`Steps` builds the call for each batch, like the classes in paging.py.
+`Steps` builds the call for each batch, like `paging.Keys`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from raftd.client.pool import Pool
 from raftd.client.values import Delete, Deleted, Outcome, Text, Txn
 from raftd.errors import CallFailed, Code, OutcomeUnknown, Refused
 
-STEP = 1000
+BATCH_SIZE = 1000
 
 
 class Steps:
@@ -45,7 +45,7 @@ async def delete(pool: Pool, key: Text, prefix: bool, timeout: float | None) -> 
         # Earlier releases send no code. If the cause was something else, the first batch fails too.
         if not prefix or error.code not in {Code.TOO_MANY_KEYS, Code.REFUSED}:
             raise
-    steps = Steps(key, STEP)
+    steps = Steps(key, BATCH_SIZE)
     while (call := steps.next_call()) is not None:
         try:
             steps.take(await pool.do(call, timeout))

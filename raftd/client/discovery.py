@@ -41,8 +41,8 @@ def find(node: str | None = None, socket: str | None = None, roots: Sequence[str
     if socket is not None:
         return socket
     if node is not None:
-        return _of_node(node, roots)
-    return os.environ.get(VARIABLE) or _the_only_one(roots)
+        return _socket_of_node(node, roots)
+    return os.environ.get(VARIABLE) or _only_socket(roots)
 
 
 def nodes(roots: Sequence[str] = ()) -> list[str]:
@@ -56,12 +56,12 @@ def user_directory() -> str:
     It equals platformdirs.user_runtime_dir("raftd"), without depending on that library."""
     user = os.geteuid()
     for directory in (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{user}"):
-        if _belongs_to(directory, user):
+        if _is_private_to(directory, user):
             return f"{directory}/raftd"
     return f"{os.environ.get('TMPDIR') or '/tmp'}/runtime-{user}/raftd"  # noqa: S108
 
 
-def _belongs_to(directory: str, user: int) -> bool:
+def _is_private_to(directory: str, user: int) -> bool:
     """Return whether `directory` is private to `user`, so nobody else can plant a socket in it."""
     try:
         found = os.lstat(directory)
@@ -70,34 +70,34 @@ def _belongs_to(directory: str, user: int) -> bool:
     return stat.S_ISDIR(found.st_mode) and found.st_uid == user and not found.st_mode & 0o077
 
 
-def _of_node(node: str, roots: Sequence[str]) -> str:
+def _socket_of_node(node: str, roots: Sequence[str]) -> str:
     if not _NAME.match(node):
         raise ValueError(f"{node!r}: a node name must be 1 to 63 letters, digits, '.', '_' or '-'")
     found = [path for name, path in _sockets(roots) if name == node]
     if len(found) > 1:
         raise SeveralDaemons(found)
     if not found:
-        _demand_permission(roots)
+        _check_permission(roots)
         here = ", ".join(nodes(roots)) or "no node"
         raise NoDaemon(f"{SYSTEM_DIRECTORY}/{node}", f"this host runs {here}")
     return found[0]
 
 
-def _the_only_one(roots: Sequence[str]) -> str:
+def _only_socket(roots: Sequence[str]) -> str:
     found = [path for _, path in _sockets(roots)]
     # A user without access to the system's nodes can only mean one of their own.
     usable = [path for path in found if os.access(path, os.W_OK, effective_ids=True)] or found
     if len(usable) > 1:
         raise SeveralDaemons(usable)
     if not usable:
-        _demand_permission(roots)
+        _check_permission(roots)
         raise NoDaemon(
             SYSTEM_DIRECTORY, f"this host runs no node; if its socket is elsewhere, set {VARIABLE}"
         )
     return usable[0]
 
 
-def _demand_permission(roots: Sequence[str]) -> None:
+def _check_permission(roots: Sequence[str]) -> None:
     """Raise NotAdmitted if this user cannot read a directory that may contain sockets."""
     for directory in roots or _directories():
         try:

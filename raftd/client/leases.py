@@ -16,14 +16,14 @@ from dataclasses import replace
 from typing import Self
 
 from raftd.client import calls
-from raftd.client.calls import Wish
+from raftd.client.calls import LockRequest
 from raftd.client.connection import Connection
 from raftd.client.errors import CallError, Disconnected, NoAnswer, SessionLost, TimedOut
 from raftd.client.pool import Pool
 from raftd.client.protocol import Reply
 from raftd.client.refusals import explain
-from raftd.client.repeating import PAUSE_S
-from raftd.client.values import Held
+from raftd.client.retries import RETRY_DELAY_S
+from raftd.client.values import LeaseState
 from raftd.errors import Busy, CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
 
 REVOKE_TIMEOUT_S = 1.0
@@ -31,7 +31,7 @@ SESSION_TTL_S = 15.0
 MIN_TTL_S, MAX_TTL_S = 1.0, 60.0
 RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
-LOOK_S = 1.0
+POLL_S = 1.0
 """Seconds between clock checks while waiting, because the host may have been suspended."""
 _SESSION = calls.session(None)
 
@@ -48,29 +48,29 @@ def tick(ttl: float) -> float:
 class AsyncLease:
     """The asynchronous version of `Lease`, which documents the methods."""
 
-    def __init__(self, pool: Pool, held: Held) -> None:
+    def __init__(self, pool: Pool, state: LeaseState) -> None:
         self._pool = pool
-        self._held = held
+        self._state = state
         self._owner = os.getpid()
 
     @property
     def id(self) -> int:
-        return self._held.id
+        return self._state.id
 
     @property
     def ttl(self) -> float:
-        return self._held.ttl
+        return self._state.ttl
 
     @property
     def until(self) -> float:
-        return self._held.until
+        return self._state.until
 
     @property
     def remaining(self) -> float:
         return max(0.0, self.until - boot_time())
 
     async def keep_alive(self, *, timeout: float | None = None) -> None:
-        self._held = await self._pool.do(calls.keep_alive(self.id), timeout)
+        self._state = await self._pool.do(calls.keep_alive(self.id), timeout)
 
     async def revoke(self, *, timeout: float | None = None) -> bool:
         return await self._pool.do(calls.revoke(self.id), timeout)
@@ -79,28 +79,33 @@ class AsyncLease:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await _give_back(self._pool, self.id, self._owner)
+        await _try_revoke(self._pool, self.id, self._owner)
 
 
 class AsyncSession:
     """The asynchronous version of `Session`, which documents the methods. Create it with `open`."""
 
     def __init__(
-        self, pool: Pool, connection: Connection, held: Held, reserve: float, wish: Wish | None
+        self,
+        pool: Pool,
+        connection: Connection,
+        state: LeaseState,
+        reserve: float,
+        request: LockRequest | None,
     ) -> None:
         self._pool = pool
         self._connection = connection
-        self._wish = wish
-        self._held = held
+        self._lock_request = request
+        self._state = state
         self._reserve = reserve
         self._owner = os.getpid()
         self._lost: str | None = None
         """Why the session was lost, or None while it is valid. Only the first reason is kept."""
-        self._is_cut = False
+        self._is_broken = False
         """The stream of replies has ended. Unless the session is lost, it must be resumed."""
-        self._is_behind = False
+        self._is_stale = False
         """The last reply had already expired when it was read, so wait briefly for a newer one."""
-        self._is_listening = False
+        self._is_receiving = False
 
     @classmethod
     async def open(
@@ -108,7 +113,7 @@ class AsyncSession:
         pool: Pool,
         reserve: float | None,
         timeout: float | None,
-        wish: Wish | None = None,
+        wish: LockRequest | None = None,
         resume: int | None = None,
         ttl: float | None = None,
     ) -> Self:
@@ -123,52 +128,52 @@ class AsyncSession:
             connection = await pool.stream(call, deadline)
             try:
                 reply = await connection.receive(deadline)
-                held = call.answer(reply.parameters)
+                state = call.answer(reply.parameters)
             except CallError as error:
                 await connection.aclose()
                 raise explain(error, call.method) from None
             except Disconnected:
                 await connection.aclose()
-                await pool.sleep(PAUSE_S)
+                await pool.sleep(RETRY_DELAY_S)
             except BaseException:
                 await connection.aclose()
                 raise
             else:
-                session = cls(pool, connection, held, reserve, wish)
-                session._take(reply)
+                session = cls(pool, connection, state, reserve, wish)
+                session._handle_reply(reply)
                 return session
 
     @property
     def id(self) -> int:
-        return self._held.id
+        return self._state.id
 
     @property
     def ttl(self) -> float:
-        return self._held.ttl
+        return self._state.ttl
 
     @property
-    def _look_s(self) -> float:
-        return LOOK_S * tick(self.ttl)
+    def _poll_s(self) -> float:
+        return POLL_S * tick(self.ttl)
 
     @property
     def until(self) -> float:
-        self._take_news()
-        return self._held.until
+        self._drain_replies()
+        return self._state.until
 
     @property
     def remaining(self) -> float:
         return max(0.0, self.until - boot_time())
 
     async def check(self) -> None:
-        self._take_news()
-        if self._is_cut:
-            await self._listen(0)
-        end = time.monotonic() + self._look_s
-        while self._is_behind and self._lost is None and (left := end - time.monotonic()) > 0:
-            await self._listen(left)
-        is_short = self._held.until - boot_time() <= self._reserve
-        if is_short and self.remaining <= self._reserve and self._lost is None:
-            self._lost = f"raftd could not keep it alive for {self._held.ttl - self._reserve:.3g} s"
+        self._drain_replies()
+        if self._is_broken:
+            await self._receive(0)
+        end = time.monotonic() + self._poll_s
+        while self._is_stale and self._lost is None and (left := end - time.monotonic()) > 0:
+            await self._receive(left)
+        is_expiring = self._state.until - boot_time() <= self._reserve
+        if is_expiring and self.remaining <= self._reserve and self._lost is None:
+            self._lost = f"raftd could not keep it alive for {self.ttl - self._reserve:.3g} s"
         if self._lost is not None:
             raise SessionLost(self.id, self._lost)
 
@@ -176,13 +181,13 @@ class AsyncSession:
         end = math.inf if seconds is None else time.monotonic() + seconds
         await self.check()
         while (left := end - time.monotonic()) > 0:
-            await self._listen(min(left, self._look_s, max(0.0, self.remaining - self._reserve)))
+            await self._receive(min(left, self._poll_s, max(0.0, self.remaining - self._reserve)))
             await self.check()
 
     async def aclose(self) -> None:
-        self._lose("the program has ended the session")
+        self._mark_lost("the program has ended the session")
         try:
-            await _give_back(self._pool, self.id, self._owner)
+            await _try_revoke(self._pool, self.id, self._owner)
         finally:
             await self._connection.aclose()
 
@@ -192,67 +197,67 @@ class AsyncSession:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    def _take_news(self) -> None:
+    def _drain_replies(self) -> None:
         """Process the replies that have already arrived, without waiting."""
         try:
-            while not self._is_cut and (reply := self._connection.receive_now()) is not None:
-                self._take(reply)
+            while not self._is_broken and (reply := self._connection.receive_now()) is not None:
+                self._handle_reply(reply)
         except CallError as error:
-            self._refused(error)
+            self._handle_error(error)
         except NoAnswer:
-            self._is_cut = True
+            self._is_broken = True
 
-    async def _listen(self, seconds: float) -> None:
+    async def _receive(self, seconds: float) -> None:
         """Wait up to `seconds` for the next reply and process it. Reconnect first if necessary."""
         if self._lost is not None:
             return
-        if self._is_listening:  # another task is already reading
-            await self._pool.sleep(min(seconds, PAUSE_S))
+        if self._is_receiving:  # another task is already reading
+            await self._pool.sleep(min(seconds, RETRY_DELAY_S))
             return
-        self._is_listening = True
+        self._is_receiving = True
         try:
-            if self._is_cut:
+            if self._is_broken:
                 await self._resume()
-            self._take(await self._connection.receive(self._pool.deadline(seconds)))
+            self._handle_reply(await self._connection.receive(self._pool.deadline(seconds)))
         except TimedOut:
             pass
         except CallError as error:
-            self._refused(error)
-            await self._pool.sleep(min(seconds, PAUSE_S))
+            self._handle_error(error)
+            await self._pool.sleep(min(seconds, RETRY_DELAY_S))
         except NoAnswer:
-            self._is_cut = True
-            await self._pool.sleep(min(seconds, PAUSE_S))
+            self._is_broken = True
+            await self._pool.sleep(min(seconds, RETRY_DELAY_S))
         finally:
-            self._is_listening = False
+            self._is_receiving = False
 
     async def _resume(self) -> None:
         """Ask a restarted daemon to resume the same lease. Do not wait for its reply."""
         await self._connection.aclose()
-        call = calls.session(self.id, wish=self._wish)
-        self._connection = await self._pool.begin(call, self._pool.deadline(self._look_s))
-        self._is_cut = False
+        call = calls.session(self.id, request=self._lock_request)
+        self._connection = await self._pool.begin(call, self._pool.deadline(self._poll_s))
+        self._is_broken = False
 
-    def _take(self, reply: Reply) -> None:
+    def _handle_reply(self, reply: Reply) -> None:
         """Record a reply, keeping the latest `until`: a restarted daemon can report an earlier time
         than its predecessor did, and both are valid."""
-        held, until = _SESSION.answer(reply.parameters), self._held.until
-        self._held = held if held.until >= until else replace(held, until=until)
-        self._is_behind = self._held.until <= boot_time()
+        state, until = _SESSION.answer(reply.parameters), self._state.until
+        self._state = state if state.until >= until else replace(state, until=until)
+        self._is_stale = self._state.until <= boot_time()
 
-    def _refused(self, error: CallError) -> None:
+    def _handle_error(self, error: CallError) -> None:
         """Handle an error reply: the daemon has closed the session, or cannot resume it yet."""
-        self._is_cut = True
+        self._is_broken = True
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
-            self._lose(failure.reason)
+            self._mark_lost(failure.reason)
         elif not isinstance(failure, NoQuorum | OutcomeUnknown | Busy):
-            self._lose(str(failure))
+            self._mark_lost(str(failure))
 
-    def _lose(self, reason: str) -> None:
+    def _mark_lost(self, reason: str) -> None:
         self._lost = self._lost or reason
-        self._is_cut = True
-        self._is_behind = False
-        self._held = replace(self._held, until=min(self._held.until, boot_time()))
+        self._is_broken = True
+        self._is_stale = False
+        self._state = replace(self._state, until=min(self._state.until, boot_time()))
 
 
 def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
@@ -270,7 +275,7 @@ def _checked_reserve(reserve: float | None, ttl: float | None) -> float:
     return reserve
 
 
-async def _give_back(pool: Pool, lease: int, owner: int) -> None:
+async def _try_revoke(pool: Pool, lease: int, owner: int) -> None:
     """Revoke a lease that the process `owner` no longer needs. Do nothing in a forked child.
 
     Failures are ignored, because the lease then expires after its TTL."""

@@ -12,8 +12,8 @@ import sys
 import time
 from typing import Self
 
-from raftd.client.calls import Wish, text
-from raftd.client.leases import LOOK_S, AsyncSession
+from raftd.client.calls import LockRequest, text
+from raftd.client.leases import POLL_S, AsyncSession
 from raftd.client.pool import Pool
 from raftd.client.protocol import Reply
 from raftd.client.values import Text
@@ -44,7 +44,9 @@ class AsyncLock(AsyncSession):
         """Open a session and acquire the lock.
 
         Raises CallFailed, in particular TimedOut if the lock is not free within `wait` seconds."""
-        lock = await cls.open(pool, reserve, timeout, Wish(name, this_process(), holders), ttl=ttl)
+        lock = await cls.open(
+            pool, reserve, timeout, LockRequest(name, this_process(), holders), ttl=ttl
+        )
         is_held = False
         try:
             is_held = await lock.acquire(wait)
@@ -56,7 +58,7 @@ class AsyncLock(AsyncSession):
         return lock
 
     def take_files(self) -> list[int]:
-        """Return the file descriptors that the daemon sent, if `Wish.file` requested them."""
+        """Return the file descriptors from the daemon, if `LockRequest.file` requested them."""
         return self._connection.take_files()
 
     @property
@@ -66,7 +68,7 @@ class AsyncLock(AsyncSession):
     @property
     def waiting(self) -> int | None:
         """The number of sessions ahead in the queue, or None if unknown or if the lock is held."""
-        return self._held.waiting
+        return self._state.waiting
 
     async def acquire(self, seconds: float | None) -> bool:
         """Wait up to `seconds` for the lock (None: indefinitely), and return whether it is held.
@@ -77,18 +79,18 @@ class AsyncLock(AsyncSession):
         while not self._token:
             await self.check()
             waited = time.monotonic() - began
-            enough = self._pool.timeout if self.waiting is None else 0.0
-            left = LOOK_S if seconds is None else max(seconds, enough) - waited
+            min_wait = self._pool.timeout if self.waiting is None else 0.0
+            left = POLL_S if seconds is None else max(seconds, min_wait) - waited
             if left <= 0:
                 return False
-            await self._listen(min(left, LOOK_S, max(0.0, self.remaining - self._reserve)))
+            await self._receive(min(left, POLL_S, max(0.0, self.remaining - self._reserve)))
         await self.check()
         return True
 
-    def _take(self, reply: Reply) -> None:
-        super()._take(reply)
-        held = self._held
-        if self._token and (held.waiting is not None or held.token not in {None, self._token}):
-            self._lose("its key was deleted")
-        elif held.token is not None:
-            self._token = held.token
+    def _handle_reply(self, reply: Reply) -> None:
+        super()._handle_reply(reply)
+        state = self._state
+        if self._token and (state.waiting is not None or state.token not in {None, self._token}):
+            self._mark_lost("its key was deleted")
+        elif state.token is not None:
+            self._token = state.token

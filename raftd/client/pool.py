@@ -17,7 +17,7 @@ from raftd.client.calls import Call
 from raftd.client.connection import Connection, Meanwhile
 from raftd.client.deadline import Deadline
 from raftd.client.errors import CallError, NoAnswer
-from raftd.client.repeating import pause_after
+from raftd.client.retries import retry_delay
 
 T = TypeVar("T")
 
@@ -76,7 +76,7 @@ class Pool:
                     self._idle.append(connection)
                     return call.refused(error)
                 except NoAnswer as error:
-                    await self._pause(error, deadline, changes=call.changes)
+                    await self._wait_to_retry(error, deadline, changes=call.changes)
                     if meanwhile is not None:
                         meanwhile()
 
@@ -87,7 +87,7 @@ class Pool:
             try:
                 return await self.begin(call, deadline)
             except NoAnswer as error:
-                await self._pause(error, deadline, changes=False)
+                await self._wait_to_retry(error, deadline, changes=False)
 
     async def begin(self, call: Call[T], deadline: Deadline) -> Connection:
         """Start a streaming call like `stream`, but without retries."""
@@ -103,9 +103,9 @@ class Pool:
         while self._idle:
             await self._idle.pop().aclose()
 
-    async def _pause(self, error: NoAnswer, deadline: Deadline, *, changes: bool) -> None:
+    async def _wait_to_retry(self, error: NoAnswer, deadline: Deadline, *, changes: bool) -> None:
         has_connected = self._has_connected
-        await self.sleep(pause_after(error, deadline, changes=changes, has_connected=has_connected))
+        await self.sleep(retry_delay(error, deadline, changes=changes, has_connected=has_connected))
         if deadline.is_within(0):
             raise error  # more informative than TimedOut
 

@@ -61,7 +61,7 @@ class Protocol:
         self._buffer = bytearray()
         self._searched = 0
         self._calls = 0
-        self._unanswered: deque[tuple[int, bool]] = deque()
+        self._pending: deque[tuple[int, bool]] = deque()
 
     def call(
         self, method: str, parameters: Mapping[str, Any] | None = None, *, more: bool = False
@@ -71,7 +71,7 @@ class Protocol:
         if more:
             message["more"] = True
         self._calls += 1
-        self._unanswered.append((self._calls, more))
+        self._pending.append((self._calls, more))
         return self._calls, json.dumps(message, separators=(",", ":")).encode() + b"\0"
 
     def receive(self, data: bytes) -> None:
@@ -88,16 +88,16 @@ class Protocol:
         message = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         self._searched = 0
-        if not self._unanswered:
+        if not self._pending:
             raise ProtocolViolation("received a reply, but no call is pending")
-        return self._answer(*_parse(message))
+        return self._match_reply(*_parse(message))
 
-    def _answer(self, error: str | None, parameters: dict[str, Any], continues: bool) -> Reply:
-        number, more = self._unanswered[0]
+    def _match_reply(self, error: str | None, parameters: dict[str, Any], continues: bool) -> Reply:
+        number, more = self._pending[0]
         if continues and not more:
             raise ProtocolViolation("received several replies to a call that expects one")
         if not continues or error is not None:
-            self._unanswered.popleft()
+            self._pending.popleft()
             return Reply(number, parameters, error or "")
         return Reply(number, parameters, is_last=False)
 

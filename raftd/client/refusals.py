@@ -12,7 +12,7 @@ from raftd import errors
 from raftd.client import protocol
 from raftd.client.errors import CallError
 
-LOOK = "the write may still take effect: read the key before you try again"
+OUTCOME_HINT = "the write may still take effect: read the key before you try again"
 
 
 def explain(error: CallError, method: str) -> errors.CallFailed:
@@ -21,10 +21,10 @@ def explain(error: CallError, method: str) -> errors.CallFailed:
     make = _EXCEPTIONS.get(name)
     if make is None:
         return errors.CallFailed(f"{method} failed: the daemon returned {error}")
-    return make(_Words(error.parameters, method))
+    return make(_Fields(error.parameters, method))
 
 
-class _Words(dict[str, Any]):
+class _Fields(dict[str, Any]):
     """The parameters of an error, with a question mark for those that are missing."""
 
     def __init__(self, parameters: Mapping[str, Any], method: str) -> None:
@@ -38,29 +38,31 @@ class _Words(dict[str, Any]):
         return found if isinstance(found, int) else 0
 
 
-def _unknown_method(words: _Words) -> errors.CallFailed:
-    return errors.Refused(f"the daemon does not support {words['method']}: upgrade and restart it")
+def _unknown_method(fields: _Fields) -> errors.CallFailed:
+    return errors.Refused(f"the daemon does not support {fields['method']}: upgrade and restart it")
 
 
-_EXCEPTIONS: dict[str, Callable[[_Words], errors.CallFailed]] = {
-    "NoQuorum": lambda words: errors.NoQuorum(
-        f"no quorum: {words['reason']}; run `raftctl status` to check the members"
+_EXCEPTIONS: dict[str, Callable[[_Fields], errors.CallFailed]] = {
+    "NoQuorum": lambda fields: errors.NoQuorum(
+        f"no quorum: {fields['reason']}; run `raftctl status` to check the members"
     ),
-    "OutcomeUnknown": lambda words: errors.OutcomeUnknown(f"{words['reason']}; {LOOK}"),
-    "Busy": lambda words: errors.Busy(
-        f"busy: {words['reason']}; nothing was changed: try again later"
+    "OutcomeUnknown": lambda fields: errors.OutcomeUnknown(f"{fields['reason']}; {OUTCOME_HINT}"),
+    "Busy": lambda fields: errors.Busy(
+        f"busy: {fields['reason']}; nothing was changed: try again later"
     ),
-    "TooLarge": lambda words: errors.TooLarge(words.number("size"), words.number("limit")),
-    "Trimmed": lambda words: errors.Trimmed(words.number("first")),
-    "Invalid": lambda words: errors.Invalid(str(words["reason"])),
-    "Refused": lambda words: errors.Refused(f"refused: {words['reason']}", code=words.get("code")),
-    "NotPermitted": lambda words: errors.NotPermitted(f"not permitted: {words['reason']}"),
-    "Lost": lambda words: errors.LeaseLost(words.number("lease"), str(words["reason"])),
-    protocol.INVALID_PARAMETER: lambda words: errors.Invalid(
-        f"the daemon rejected the parameter {words['parameter']} of {words['method']}"
+    "TooLarge": lambda fields: errors.TooLarge(fields.number("size"), fields.number("limit")),
+    "Trimmed": lambda fields: errors.Trimmed(fields.number("first")),
+    "Invalid": lambda fields: errors.Invalid(str(fields["reason"])),
+    "Refused": lambda fields: errors.Refused(
+        f"refused: {fields['reason']}", code=fields.get("code")
     ),
-    protocol.TOO_MANY_CONNECTIONS: lambda words: errors.Busy(
-        f"busy: the daemon has reached its limit of {words['limit']} connections"
+    "NotPermitted": lambda fields: errors.NotPermitted(f"not permitted: {fields['reason']}"),
+    "Lost": lambda fields: errors.LeaseLost(fields.number("lease"), str(fields["reason"])),
+    protocol.INVALID_PARAMETER: lambda fields: errors.Invalid(
+        f"the daemon rejected the parameter {fields['parameter']} of {fields['method']}"
+    ),
+    protocol.TOO_MANY_CONNECTIONS: lambda fields: errors.Busy(
+        f"busy: the daemon has reached its limit of {fields['limit']} connections"
         " (limits.connections); nothing was changed: try again later"
     ),
     protocol.METHOD_NOT_FOUND: _unknown_method,

@@ -8,9 +8,10 @@ from typing import Self
 
 from raftd.client import calls, deleting
 from raftd.client.blocking import BlockingNetwork, run
+from raftd.client.history import HistoryPager
 from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
-from raftd.client.paging import Keys, Past
+from raftd.client.paging import Keys
 from raftd.client.pool import Pool
 from raftd.client.position import Position
 from raftd.client.values import (
@@ -124,9 +125,9 @@ class Client:
         With `prefix`, include all keys that begin with `key`. With `before`, include only changes
         before that revision.
         """
-        past = Past(key, prefix=prefix, before=before, limit=limit)
-        while (call := past.next_call()) is not None:
-            yield from past.take(run(self._pool.do(call, timeout)))
+        pager = HistoryPager(key, prefix=prefix, before=before, limit=limit)
+        while (call := pager.next_call()) is not None:
+            yield from pager.take(run(self._pool.do(call, timeout)))
 
     def txn(
         self,

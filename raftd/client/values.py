@@ -103,7 +103,7 @@ class Deleted:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class LeaseState:
     """The state of the lease `id`, as the daemon last reported it.
 
     Nobody else gets what the lease protects before `until`, in seconds on CLOCK_BOOTTIME. If the

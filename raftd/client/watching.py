@@ -9,7 +9,7 @@ from raftd.client.deadline import Deadline
 from raftd.client.errors import CallError, Disconnected, TimedOut
 from raftd.client.pool import Pool
 from raftd.client.position import Position
-from raftd.client.repeating import PAUSE_S
+from raftd.client.retries import RETRY_DELAY_S
 from raftd.client.values import Change
 
 
@@ -54,7 +54,7 @@ class AsyncWatch:
             raise  # the connection is still usable
         except Disconnected:
             await self.aclose()
-            await self._pool.sleep(PAUSE_S)
+            await self._pool.sleep(RETRY_DELAY_S)
         except CallError as error:
             await self.aclose()
             self._position.refused(error)

@@ -14,7 +14,7 @@ from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_locks
 from raftctl.parsing.options import WrapperCommand, pass_session
 from raftd.client.blocking import BlockingNetwork, run
-from raftd.client.calls import Wish
+from raftd.client.calls import LockRequest
 from raftd.client.locks import AsyncLock
 from raftd.client.pool import Pool
 from raftd.errors import CallFailed, LeaseLost, OutcomeUnknown
@@ -86,7 +86,10 @@ def lock(
     try:
         held = run(
             AsyncLock.open(
-                pool, margins.TERM_S, None, Wish(os.fsencode(name), process, holders, file=True)
+                pool,
+                margins.TERM_S,
+                None,
+                LockRequest(os.fsencode(name), process, holders, file=True),
             )
         )
         files = held.take_files()

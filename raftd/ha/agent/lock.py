@@ -30,16 +30,16 @@ class Lock(AsyncLock):
 
     @property
     def is_direct(self) -> bool:
-        return self._held.direct
+        return self._state.direct
 
     @property
     def checked_until(self) -> float:
         """`until` without reading further replies, one of which could report a loss."""
-        return self._held.until
+        return self._state.until
 
     def rely_on(self, until: float) -> None:
-        if self._lost is None and until > self._held.until:
-            self._held = replace(self._held, until=until)
+        if self._lost is None and until > self._state.until:
+            self._state = replace(self._state, until=until)
 
     def inherit(self, token: int) -> None:
         self._token = token

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
-from raftd.client.calls import Call, Parameters, Wish, wire
+from raftd.client.calls import Call, LockRequest, Parameters, wire
 from raftd.client.connection import Meanwhile
 from raftd.client.leases import MIN_TTL_S
 from raftd.client.pool import Network, Pool
@@ -164,7 +164,7 @@ class Queue:
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
-        move_request = Wish(f"{UNITS}{self.unit}", state, keep=True)
+        move_request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
         lock = run(Lock.open(self._pool, reserve_s, self.patience(), move_request, lease, ttl_s))
         return QueuePlace(lock, state if lease is None else "")
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from raftd.client.paging import Keys, Past
+from raftd.client.history import HistoryPager
+from raftd.client.paging import Keys
 from raftd.ha.cluster import encoding
 from raftd.ha.cluster.call_errors import checked_reply
 from raftd.ha.cluster.session import Session
@@ -55,10 +56,10 @@ def history_pages(
 ) -> Iterator[list[Event]]:
     """Yield the newest `count` changes, one page at a time."""
     key = encoding.from_wire(parameters["key"])
-    past = Past(key, prefix=parameters["prefix"], before=None, limit=count)
-    while (call := past.next_call()) is not None:
+    pager = HistoryPager(key, prefix=parameters["prefix"], before=None, limit=count)
+    while (call := pager.next_call()) is not None:
         reply = session.call(call.method, parameters | call.within(session.seconds))
         with checked_reply():
-            events = past.take(call.answer(reply))
+            events = pager.take(call.answer(reply))
         if events:
             yield reply["events"][: len(events)]

@@ -13,7 +13,7 @@ def test_a_large_prefix_is_deleted(make_client, live_path, node, monkeypatch, le
     with make_client(live_path) as client:
         client.txn([], [Put(f"p/{n}", "") for n in range(25)] + [Put("q", "")])
         monkeypatch.setattr(transactions, "MAX_CHANGES", 10)
-        monkeypatch.setattr(deleting, "STEP", 4)
+        monkeypatch.setattr(deleting, "BATCH_SIZE", 4)
         with pytest.raises(Refused) as raised:
             client.txn([], [Delete("p/", prefix=True)])
         assert raised.value.code == ("too-many-keys" if level == 2 else "refused")
@@ -25,7 +25,7 @@ def test_a_failure_says_what_was_deleted_before(make_client, live_path, node, mo
     with make_client(live_path) as client:
         client.txn([], [Put(f"p/{n}", "") for n in range(25)])
         monkeypatch.setattr(transactions, "MAX_CHANGES", 10)
-        monkeypatch.setattr(deleting, "STEP", 4)
+        monkeypatch.setattr(deleting, "BATCH_SIZE", 4)
         propose, refused = node.propose, Future.failed(Refused("no"))
         node.propose = lambda *a, **k: propose(*a, **k) if len(node.items) > 20 else refused
         with pytest.raises(OutcomeUnknown, match="8 keys were deleted"):

@@ -229,7 +229,7 @@ def test_a_program_that_has_not_looked_for_long_hears_the_newest(
     client: Client, daemon: FakeDaemon, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The socket is full of old replies, and the newest ones come when those are read."""
-    monkeypatch.setattr(leases, "LOOK_S", 20.0)  # so long `check` waits for them
+    monkeypatch.setattr(leases, "POLL_S", 20.0)  # so long `check` waits for them
     go_on = threading.Event()
     daemon.answers["Session"] = Stream([held(1015), held(1018), go_on, held(1021), held(5000)])
     with client.session() as session:

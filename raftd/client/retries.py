@@ -1,4 +1,4 @@
-"""`pause_after`: the retry policy for calls that got no reply.
+"""`retry_delay`: the retry policy for calls that got no reply.
 
 The daemon can restart while programs use it. A call is therefore retried until its deadline if it
 is read-only or was certainly not executed. A client that has never reached the daemon fails
@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from raftd.client.deadline import Deadline
 from raftd.client.errors import NoAnswer, NoDaemon
-from raftd.client.refusals import LOOK
+from raftd.client.refusals import OUTCOME_HINT
 from raftd.errors import OutcomeUnknown
 
-PAUSE_S = 0.05
+RETRY_DELAY_S = 0.05
 
 
-def pause_after(
+def retry_delay(
     error: NoAnswer, deadline: Deadline, *, changes: bool, has_connected: bool
 ) -> float:
     """Return the seconds to wait before the next attempt, or raise if the call must not be retried.
@@ -24,7 +24,7 @@ def pause_after(
     reached the daemon before.
     """
     if error.sent and changes:
-        raise OutcomeUnknown(f"{error}; {LOOK}") from error
-    if not has_connected or not isinstance(error, NoDaemon) or deadline.is_within(PAUSE_S):
+        raise OutcomeUnknown(f"{error}; {OUTCOME_HINT}") from error
+    if not has_connected or not isinstance(error, NoDaemon) or deadline.is_within(RETRY_DELAY_S):
         raise error
-    return PAUSE_S
+    return RETRY_DELAY_S
