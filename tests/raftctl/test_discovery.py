@@ -134,7 +134,7 @@ def test_a_unit_that_has_failed_is_told_first(host: Host, raftctl: Raftctl) -> N
 def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
     host: Host, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(services, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(services, "TIMEOUT_S", 0.01)
     _program(host, "systemctl", "exec sleep 1000")
     monkeypatch.setattr(services, "_BOOTED", "/")
     assert "cannot query systemd: `systemctl show` did not finish" in raftctl("status").err

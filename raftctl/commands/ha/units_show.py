@@ -99,7 +99,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "ttl_ms": round(margins.ttl_s * 1000),
         "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
         "fence": margins.fences,
-        "max_crashes": crashes.most,
+        "max_crashes": crashes.max_crashes,
         "crash_window_ms": round(crashes.window_s * 1000),
         "check": None if check is None else _check(check, names),
         "notify": chosen.notify or None,

@@ -38,7 +38,7 @@ _NO_DETECTION = 0x2
 _SO_ATTACH_FILTER = 26
 _US = b"\x72"
 """Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
-_MOST_DUMPS = 100
+_MAX_DUMPS = 100
 """How often an interrupted dump is tried. Each change interrupts at most one attempt."""
 
 LIFETIME_S = 60
@@ -186,7 +186,7 @@ class Kernel:
 
     def _request(self, kind: int, flags: int, body: bytes) -> list[bytes]:
         """Send a request and return the responses. Raises OSError if the kernel rejects it."""
-        for _ in range(_MOST_DUMPS):
+        for _ in range(_MAX_DUMPS):
             if (answers := self._attempt(kind, flags, body)) is not None:
                 return answers
         raise OSError(errno.EBUSY, "the network configuration keeps changing")

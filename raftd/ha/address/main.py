@@ -90,9 +90,9 @@ def _run(
     """Take turns forever. Nothing here may wait for a disk, systemd or journald."""
     ip, notifier = str(maintainer.place.ip), Notifier()
     sources = [changes.fileno(), neighbours.fileno()]
-    told = notified = news = None
+    reported = notified = events = None
     while True:
-        due = maintainer.turn(now := _now(), has_news=bool(news))
+        due = maintainer.turn(now := _now(), has_events=bool(events))
         link = maintainer.link if maintainer.is_added else None
         state = (link, maintainer.expires, maintainer.is_added or now // RENEWAL_S)
         if state != notified:
@@ -103,10 +103,10 @@ def _run(
             timeout_us = int(min(_WATCHDOG_S, maintainer.expires - now - _WATCHDOG_LEAD_S) * 1e6)
             notifier.send(f"STATUS={ip} {status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1")
             notified = state
-        if (rivals := sorted(maintainer.rivals)) != told:
-            _report_rivals(ip, told := rivals)
-        news, _, _ = select.select(sources, [], [], max(0, due - _now()))
-        if news:
+        if (conflicts := sorted(maintainer.conflicts)) != reported:
+            _report_conflicts(ip, reported := conflicts)
+        events, _, _ = select.select(sources, [], [], max(0, due - _now()))
+        if events:
             changes.forget()
 
 
@@ -123,9 +123,9 @@ def _now() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def _report_rivals(ip: str, rivals: Sequence[bytes]) -> None:
+def _report_conflicts(ip: str, conflicts: Sequence[bytes]) -> None:
     with suppress(OSError), open(f"{DIRECTORY}/{ip}", "w") as file:  # noqa: PTH123
-        file.writelines(f"{mac.hex(':')}\n" for mac in rivals)
+        file.writelines(f"{mac.hex(':')}\n" for mac in conflicts)
 
 
 def _print(line: str) -> None:

@@ -19,18 +19,18 @@ from raftd.ha.address.neighbours import Neighbours
 GAPS_S = (0.2, 0.8, 1, 3, 5, 20)
 """The intervals between announcements. The first ones are short, because packets can be lost. The
 last interval repeats, because another host may have overwritten the neighbors' caches."""
-LEAST_SPARE_S, MOST_SPARE_S = 2, 5
+MIN_SPARE_S, MAX_SPARE_S = 2, 5
 """The address's lifetime in the kernel ends this long after the deadline, as a backstop for when no
 process can run. The difference is the time between renewals, which wake all netlink listeners."""
 RENEWAL_S = 20
 """The longest interval between renewals."""
-COMPLAINTS_S = 60
+WARNING_INTERVAL_S = 60
 """The minimum interval between warnings about an address conflict."""
-RIVAL_S = 25
+CONFLICT_EXPIRY_S = 25
 """A conflicting device is forgotten after this time. While present, it answers each probe."""
-PATIENCE_S = 5
+LINK_TIMEOUT_S = 5
 """How long the interface may be down, for example while the network is restarted."""
-MOST_REMOVALS = 10
+MAX_REMOVALS = 10
 """The maintainer gives up if the address is removed more often than this in quick succession."""
 POLL_S = 0.5
 """How often the deadline is read. A deadline can appear or move closer, and a timeout does not
@@ -67,7 +67,7 @@ class AddressMaintainer:
         self._is_withdrawn = False
         self.link: Link | None = None
         """The link's state in the last turn, or None if it was down."""
-        self._patience_ends = 0.0
+        self._link_deadline = 0.0
         self.is_added = False
         self.expires = math.inf
         """When the kernel will remove the address, at the earliest."""
@@ -75,16 +75,16 @@ class AddressMaintainer:
         self._removals = 0
         self._gap = 0
         self._next_announcement = 0.0
-        self._next_complaint = 0.0
-        self.rivals: dict[bytes, float] = {}
+        self._next_warning = 0.0
+        self.conflicts: dict[bytes, float] = {}
         """The MAC address of each other device that uses the address, and when it was last seen."""
 
-    def turn(self, now: float, *, has_news: bool = True) -> float:
+    def turn(self, now: float, *, has_events: bool = True) -> float:
         """Do any work that is due, and return the time of the next turn.
 
-        `has_news` is False if neither the kernel nor a neighbor has reported anything. Raises
+        `has_events` is False if neither the kernel nor a neighbor has reported anything. Raises
         AddressError and OSError."""
-        if has_news or now >= self._due:
+        if has_events or now >= self._due:
             self._due = self._keep(now)
         if (left_s := self._time_left()) > 0 and self._needs_renewal(now, left_s):
             self._renew(now, left_s)
@@ -99,8 +99,8 @@ class AddressMaintainer:
         return now + WITHDRAWN_S
 
     def _needs_renewal(self, now: float, left_s: float) -> bool:
-        least_s = min(left_s + LEAST_SPARE_S, LIFETIME_S - RENEWAL_S)
-        fits = least_s <= self.expires - now <= left_s + MOST_SPARE_S
+        least_s = min(left_s + MIN_SPARE_S, LIFETIME_S - RENEWAL_S)
+        fits = least_s <= self.expires - now <= left_s + MAX_SPARE_S
         return self.is_added and (now >= self._next_renewal or not fits)
 
     def _renew(self, now: float, left_s: float) -> None:
@@ -119,13 +119,18 @@ class AddressMaintainer:
         if (left_s := self._time_left()) <= 0:
             return now
         was_missing = self._add(link, left_s)
-        if self._is_disputed(now, owners) or was_missing or link != self.link:
+        if self._record_conflicts(now, owners) or was_missing or link != self.link:
             self._gap = 0
             self._next_announcement = self._next_renewal = now
         self.link = link
         if now >= self._next_announcement:
             self._announce(now, link)
-        return min([self._next_announcement, *(each + RIVAL_S for each in self.rivals.values())])
+        return min(
+            [
+                self._next_announcement,
+                *(each + CONFLICT_EXPIRY_S for each in self.conflicts.values()),
+            ]
+        )
 
     def _find_link(self) -> Link | None:
         """Return the state of the interface. If it was deleted, look for its replacement."""
@@ -143,25 +148,27 @@ class AddressMaintainer:
     def _wait(self, now: float, link: Link | None) -> float:
         if self.link is not None:
             self.link = None
-            self._patience_ends = now + PATIENCE_S
-        if now >= self._patience_ends:
+            self._link_deadline = now + LINK_TIMEOUT_S
+        if now >= self._link_deadline:
             name = link.name if link else "the interface"
             raise AddressError(f"cannot assign {self._ip}: {name} is down")
-        return self._patience_ends if link else min(self._patience_ends, now + SEARCH_S)
+        return self._link_deadline if link else min(self._link_deadline, now + SEARCH_S)
 
-    def _is_disputed(self, now: float, owners: set[bytes]) -> bool:
+    def _record_conflicts(self, now: float, owners: set[bytes]) -> bool:
         """Record address conflicts, and return whether to restart the announcements.
 
-        This is true at most once in COMPLAINTS_S, or two hosts would answer each other forever."""
-        others = owners - self._kernel.macs() if owners - self.rivals.keys() else owners
-        heard = self.rivals | dict.fromkeys(others, now)
-        self.rivals = {mac: time for mac, time in heard.items() if now < time + RIVAL_S}
-        if now < self._next_complaint:
+        That happens once in WARNING_INTERVAL_S, or two hosts would answer each other forever."""
+        others = owners - self._kernel.macs() if owners - self.conflicts.keys() else owners
+        heard = self.conflicts | dict.fromkeys(others, now)
+        self.conflicts = {
+            mac: time for mac, time in heard.items() if now < time + CONFLICT_EXPIRY_S
+        }
+        if now < self._next_warning:
             return False
         if others:
             macs = ", ".join(mac.hex(":") for mac in sorted(others))
             self._warn(f"address conflict: another host uses {self._ip} (MAC address {macs})")
-            self._next_complaint = now + COMPLAINTS_S
+            self._next_warning = now + WARNING_INTERVAL_S
         return bool(others)
 
     def _add(self, link: Link, left_s: float) -> bool:
@@ -172,7 +179,7 @@ class AddressMaintainer:
             raise AddressError(f"cannot add {self._ip} to {link.name}: {error.strerror}") from error
         if is_missing and self.is_added:
             self._removals += 1
-            if self._removals > MOST_REMOVALS:
+            if self._removals > MAX_REMOVALS:
                 raise AddressError(f"another program keeps removing {self._ip} from {link.name}")
             self._warn(f"{self._ip} was removed from {link.name}, and has been added again")
         if self._is_withdrawn:
@@ -194,4 +201,4 @@ class AddressMaintainer:
 
 
 def _lifetime_s(left_s: float) -> int:
-    return int(min(LIFETIME_S, left_s + MOST_SPARE_S))
+    return int(min(LIFETIME_S, left_s + MAX_SPARE_S))

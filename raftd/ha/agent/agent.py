@@ -65,11 +65,11 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
-        self._locks = set(self.runner.further_locks)
-        """The further locks that this host may have queued for, also those of former members."""
+        self._locks = set(self.runner.other_locks)
+        """The other locks that this host may have queued for, also those of former members."""
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
-        self._about_set = ""
+        self._set_warning = ""
         """The warning of the last verdict, for the agent's report."""
         self._refresh_at = self._list_at = 0.0
         """When the unit files and systemd's list of units are next examined."""
@@ -93,10 +93,10 @@ class Agent:
             return Status.AILING if check is not None and check.failure else Status.RUNS
         if check is not None and (check.failure or not check.has_passed):
             return Status.UNFIT
-        is_resting = self.host.now() < self.eligibility.rests_until
-        if self.blockers.found and not is_resting:
+        is_backing_off = self.host.now() < self.eligibility.retry_at
+        if self.blockers.found and not is_backing_off:
             return f"{Status.CANNOT_START}{self.blockers.found[0]}"
-        return self.eligibility.state(self.host.now())
+        return self.eligibility.status(self.host.now())
 
     @property
     def is_last_resort(self) -> bool:
@@ -113,26 +113,26 @@ class Agent:
     def report(self, failure: str = "") -> None:
         known = Report(
             failure=failure,
-            settings=self._about_set,
+            settings=self._set_warning,
             failed_jobs=self.runner.failed_jobs if self.is_running else (),
             notify_failure=self.notifications.failure,
         )
         check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
         self._reporting.publish(self.state, self.runner, self.blockers, check, known)
 
-    def update_blockers(self, wait: Wait, *, hurries: bool = False) -> None:
+    def update_blockers(self, wait: Wait, *, has_lock: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""
         blockers = self.blockers
         before, links = blockers.found, blockers.links
         if self.is_running:
-            self.blockers.forget()
+            self.blockers.clear()
             return
-        self.blockers.poll(wait, fences=self.fences, hurries=hurries)
+        self.blockers.poll(wait, fences=self.fences, has_lock=has_lock)
         for each in self.blockers.found:
             if each not in before:
                 self.host.log(f"<4>cannot start {self.name}: {each}")
         if links and not blockers.links:
-            self.eligibility.rest_s = self.eligibility.rests_until = 0.0
+            self.eligibility.retry_delay_s = self.eligibility.retry_at = 0.0
         # A missing unit or program explains earlier failures. A link is lost for other reasons.
         if set(before) - set(links) and not set(blockers.found) - set(blockers.links):
             self.eligibility = Eligibility()
@@ -151,33 +151,33 @@ class Agent:
         if not self.tenure.must_stop:
             self.notifications.poll()
 
-    def follow_hold(self, place: QueuePlace) -> None:
+    def poll_hold(self, place: QueuePlace) -> None:
         try:
-            self.maintenance_mode.follow(place, self.runner.further_locks)
+            self.maintenance_mode.advance(place, self.runner.other_locks)
         except CallFailed:
             pass  # the next call retries
         except OSError as error:
             self.host.report_status(f"cannot save the state of maintenance mode: {error}")
 
-    def watch(self, wait: Wait, *, asks: bool = False) -> bool:
+    def watch(self, wait: Wait, *, force: bool = False) -> bool:
         """Call `Runner.watch`. No file shows a stop that hangs or the end of a target, so a running
         set is also compared with systemd's list of units."""
         if self.state is not State.STARTING and self.host.now() >= self._list_at:
             self._list_at = self.host.now() + POLL_S / 2
-            asks |= self.queries.have_changed([each.name for each in self.runner.members], wait)
-        return self.runner.watch(wait, asks=asks)
+            force |= self.queries.poll_units([each.name for each in self.runner.members], wait)
+        return self.runner.watch(wait, force=force)
 
     def sleep_until(self, until: float) -> None:
         """Sleep until `until`, or until something happens. Poll only what can cause a failover."""
         host, tenure = self.host, self.tenure
-        until = min(until, host.now() + tenure.within(POLL_S))
+        until = min(until, host.now() + tenure.limit_wait(POLL_S))
         if self._check is not None:
             until = min(until, self._check.due)
         while (left_s := until - host.now()) > 0 and self.runner.is_unchanged:
-            if tenure.nap(min(left_s, STEP_S)):
+            if tenure.sleep(min(left_s, STEP_S)):
                 return
 
-    def follow_reload(self) -> None:
+    def reload_if_requested(self) -> None:
         """Raise Interrupt if `systemctl reload` is pending and can be done without a gap now.
 
         Nothing renews the lease until the successor has started. The agents of a host therefore
@@ -194,13 +194,13 @@ class Agent:
                 self._is_reloading = True
                 host.log("reloading: re-executing the agent without interrupting the service")
                 host.etc.start(self._read_startup_files)
-            if not (host.settle() and self.tenure.prepare_successor()):
+            if not (host.join_threads() and self.tenure.prepare_successor()):
                 host.turns.release(RELOAD)
                 return
             if self._check is not None:
                 self._check.close()
             if not self._awaited_notify:
-                self.notifications.forget_failure()
+                self.notifications.clear_failure()
             self.runner.external.poll("")  # this ends its inspection
             raise Interrupt(Event.RELOADED)
 
@@ -210,11 +210,11 @@ class Agent:
     def find_set(self, wait: Wait) -> Verdict:
         """Rediscover the set, and adapt the lease margins and the health check to its units."""
         verdict = self.runner.refresh(wait)
-        if verdict.refusal is None and verdict.warning not in {"", self._about_set}:
+        if verdict.refusal is None and verdict.warning not in {"", self._set_warning}:
             self.host.log(f"<4>{verdict.warning}")
-        self._about_set = verdict.warning
+        self._set_warning = verdict.warning
         names = [each.name for each in self.runner.members]
-        self.tenure.follow_set(names)
+        self.tenure.update_members(names)
         if (check := self._check) is not None:
             if check.settings.runs_on_standbys(names):
                 self.standby_check, self.service_check = check, None
@@ -228,15 +228,15 @@ class Agent:
         """Rediscover the set if its unit files have changed."""
         if self.host.now() >= self._refresh_at:
             self._refresh_at = self.host.now() + POLL_S / 2
-            self._locks.update(self.runner.further_locks)
-            if self.runner.is_outdated():
+            self._locks.update(self.runner.other_locks)
+            if self.runner.poll_changes():
                 self.warn(self.find_set(wait).refusal)
-            self._release_former()
+            self._release_unused_locks()
 
-    def _release_former(self) -> None:
+    def _release_unused_locks(self) -> None:
         """Release the locks of units that have left the set and stopped. Another set may be
         waiting for them."""
-        former = self._locks.difference(self.runner.further_locks)
+        former = self._locks.difference(self.runner.other_locks)
         former = {each for each in former if not self.files.invocation(each)}
         if former and self.tenure.has_lock and not self.tenure.hold:
             with suppress(CallFailed):
@@ -253,7 +253,7 @@ class Agent:
         host could acquire the lock."""
         self.tenure.renew()
         if self.tenure.must_kill:
-            self.tenure.forbid()
+            self.tenure.close_guard()
         if self.tenure.must_kill or self.host.now() >= kill_at:
             self._kill()
         self.notify()
@@ -268,7 +268,7 @@ class Agent:
         The set is killed after `seconds`, or shortly before the lease expires if that is sooner."""
         if not self.tenure.may_be_running:
             return
-        self.tenure.forbid()
+        self.tenure.close_guard()
         if self.service_check is not None:
             self.service_check.close()
         self._stop_units(seconds)
@@ -291,7 +291,7 @@ class Agent:
             again = self.host.now()
             stuck_at = min(stuck_at, again + STUCK_S)
             if again >= stuck_at:
-                units = " and ".join(self._with_users(each, wait) for each in left)
+                units = " and ".join(self._describe_with_users(each, wait) for each in left)
                 self.host.report_status(queue_status := f"{Status.STUCK}{units}")
                 if not self.tenure.must_stop:
                     self.publish_status(queue_status)
@@ -299,7 +299,7 @@ class Agent:
             while self.host.now() <= again:
                 wait()
 
-    def _with_users(self, unit: str, wait: Wait) -> str:
+    def _describe_with_users(self, unit: str, wait: Wait) -> str:
         host, users = self.host, []
         if unit.endswith(".mount"):
             with suppress(OSError):

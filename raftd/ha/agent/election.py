@@ -25,13 +25,13 @@ from raftd.ha.local.settings import path_of
 from raftd.ha.local.turns import MOVE, RELOAD
 from raftd.workloads.status import Status
 
-PATIENCE_S = 10.0
+CONFIRM_TIMEOUT_S = 10.0
 """How long a set that is already running when the agent starts may wait for the lock."""
 HANDOVER_S = 0.05
 """How often a former holder checks whether its successor has started the set."""
 LEVEL_S = 5.0
 """A new cluster accepts a short TTL only after applying its feature level, within this time."""
-REFUSED_S = 3600.0
+REFUSED_KILL_S = 3600.0
 """A refused set that never had the lock is stopped immediately, but killed only after this time."""
 
 
@@ -113,7 +113,7 @@ class Election:
         else:
             tenure.stopped()
         verdict = agent.find_set(self._resume_and_wait)
-        is_running = bool(agent.runner.left())
+        is_running = bool(agent.runner.remaining())
         if not is_running and not tenure.hold:
             tenure.stopped()
         was_holder = tenure.position.is_guard_open
@@ -122,10 +122,10 @@ class Election:
             agent.update_blockers(agent.wait)
             refusal = agent.blockers.refusal
         if is_running and not was_holder:
-            tenure.doubt(PATIENCE_S if refusal is None else REFUSED_S)
+            tenure.mark_unconfirmed(CONFIRM_TIMEOUT_S if refusal is None else REFUSED_KILL_S)
         is_guarded = verdict.can_continue or verdict.refusal is None
-        is_spared = bool(tenure.hold) or (was_holder and is_guarded)
-        if refusal is not None and not is_spared:
+        may_continue = bool(tenure.hold) or (was_holder and is_guarded)
+        if refusal is not None and not may_continue:
             raise refusal
         agent.warn(refusal)
         self._host.turns.release(RELOAD)
@@ -164,9 +164,9 @@ class Election:
             if self._try_to_join():
                 self._holder = HolderStates(agent)
                 return Event.HOLD_SAVED if tenure.hold else Event.JOINED
-            agent.follow_reload()
+            agent.reload_if_requested()
             agent.wait()
-            self._follow_changes()
+            self._poll_set()
         return Event.TERMINATED
 
     def _try_to_join(self) -> bool:
@@ -181,14 +181,14 @@ class Election:
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None
 
-    def _follow_changes(self) -> None:
+    def _poll_set(self) -> None:
         """Follow changes of the set while this host lacks the lock. If a unit was started despite
         the guard, require an immediate stop."""
         agent = self._agent
         if not self._tenure.may_be_running or self._tenure.hold:
             agent.refresh(agent.wait)
         if not self._tenure.may_be_running and agent.runner.was_started():
-            self._tenure.doubt()
+            self._tenure.mark_unconfirmed()
 
     # ---- WAITING and EVICTING
 
@@ -204,44 +204,44 @@ class Election:
             if (
                 not tenure.has_lock
                 and place.waiting is not None
-                and agent.queries.has_requests(place)
+                and agent.queries.poll_requests(place)
             ):
-                agent.follow_hold(place)
+                agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
             if tenure.has_lock:
                 return Event.GRANTED
-            self._follow_changes()
+            self._poll_set()
             if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
-                self._host.report_status(f"stopping {self._name}: {self._who_runs()}")
-                tenure.doubt()
+                self._host.report_status(f"stopping {self._name}: {self._describe_holder()}")
+                tenure.mark_unconfirmed()
                 return Event.INTRUDED
-            if not tenure.may_be_running and tenure.choice.can_improve(tenure.margins):
+            if not tenure.may_be_running and tenure.choice.poll_improvement(tenure.margins):
                 ttl_s = tenure.choice.wanted.ttl_s
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
             if place.waiting != before:
                 before = place.waiting
-                self._host.report_status(self._who_runs())
-            agent.follow_reload()
+                self._host.report_status(self._describe_holder())
+            agent.reload_if_requested()
             recovery.poll(place)
             self._stand_by(failback)
 
     def _stand_by(self, failback: Failback) -> None:
         """Publish this host's status and report, and wait briefly for the lock."""
         agent, place = self._agent, self._place
-        is_behind = place.waiting is not None
-        if is_behind:
+        is_standby = place.waiting is not None
+        if is_standby:
             agent.update_blockers(agent.wait)
         agent.poll_commands()
         agent.publish_status(agent.queue_status)
-        if is_behind:
+        if is_standby:
             agent.report()
             failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()
-        is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_behind
+        is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_standby
         seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else POLL_S
         with suppress(LeaseLost):  # `renew` reports it
-            place.acquire(self._tenure.within(seconds))
+            place.acquire(self._tenure.limit_wait(seconds))
         self._host.pause(0)
 
     def _is_handing_over(self) -> bool:
@@ -254,7 +254,7 @@ class Election:
                     turns.release(MOVE)
         return turns.has(MOVE)
 
-    def _who_runs(self) -> str:
+    def _describe_holder(self) -> str:
         with suppress(CallFailed, IndexError):
             return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
         return f"another host runs {self._name}"
@@ -283,8 +283,8 @@ class Election:
             agent.poll_commands()
             agent.publish_status(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
             agent.report()
-            agent.follow_hold(place)
-            agent.follow_reload()
+            agent.poll_hold(place)
+            agent.reload_if_requested()
             tenure.pause()
         return Event.TERMINATED
 

@@ -20,33 +20,33 @@ class Failback:
     def __init__(self, queue: Queue, host: Host) -> None:
         self._queue = queue
         self._host = host
-        self._fit_since = self._poll_at = host.now()
-        """`_fit_since` restarts whenever the host is not eligible or is drained."""
+        self._eligible_since = self._poll_at = host.now()
+        """`_eligible_since` restarts whenever the host is not eligible or is drained."""
 
     def poll(self, place: QueuePlace, *, is_broken: bool) -> None:
         """Request the set if failback is due. A broken host never does, even while it offers itself
         to an unhealthy holder."""
         now = self._host.now()
         if is_broken or place.status is not Status.WAITS:
-            self._fit_since = now
+            self._eligible_since = now
         elif now >= self._poll_at:
             self._poll_at = now + POLL_S
             with suppress(CallFailed):
-                self._ask_if_due(place, now)
+                self._request_if_due(place, now)
 
-    def _ask_if_due(self, place: QueuePlace, now: float) -> None:
+    def _request_if_due(self, place: QueuePlace, now: float) -> None:
         queue = self._queue
         if not (preference := queue.preference()).returns:
             return
         node, drained = queue.own(place).node, queue.drained()
         if node in drained:
-            self._fit_since = now
+            self._eligible_since = now
         if preferences.should_return(
             preference,
             queue.candidates(),
             drained,
             place.lease,
-            fit_ms=(now - self._fit_since) * 1000,
+            fit_ms=(now - self._eligible_since) * 1000,
             is_rebooting=queue.get(keys.REBOOT) is not None,
         ):
             move_request, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"

@@ -16,7 +16,7 @@ from raftd.ha.agent.queue import Queue
 from raftd.workloads.keys import flaps_of
 from raftd.workloads.services import FLAP_COUNT, FLAP_WINDOW_S
 
-STAY_S = 30.0 - POLL_S
+MIN_RUN_S = 30.0 - POLL_S
 """A flapping set stays on a host for this long after its start."""
 
 
@@ -33,7 +33,7 @@ def must_wait(agent: Agent, successor: str) -> bool:
     check, queue = agent.standby_check, agent.queue
     if check is None or check.settings.exclusive:
         return False
-    if not agent.runner.is_up or agent.host.now() >= agent.runner.active_at + STAY_S:
+    if not agent.runner.is_up or agent.host.now() >= agent.runner.active_at + MIN_RUN_S:
         return False
     nodes = [each.value for each in queue.page(flaps_of(queue.unit)).items]
     return len(nodes) >= FLAP_COUNT and successor.encode() in nodes

@@ -10,7 +10,7 @@ from contextlib import suppress
 from raftd.errors import CallFailed
 from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
-from raftd.ha.agent.eligibility import SHORT_S
+from raftd.ha.agent.eligibility import SHORT_RUN_S
 from raftd.ha.agent.holder_health import HolderHealth
 from raftd.ha.agent.queue import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
@@ -39,10 +39,10 @@ class HolderStates:
         self._queue_status = ""
         """The status to publish in the queue. If it is empty, `Agent.queue_status` is published."""
         self._claimed: tuple[str, ...] | None = ()
-        """The further locks that this host has acquired. None while it waits for any of them."""
+        """The other locks that this host has acquired. None while it waits for any of them."""
         self._poll_at = 0.0
         """When `_poll` next publishes the status and checks for holds, moves and drains."""
-        self._heeds_rank = True
+        self._uses_preferences = True
         """Whether to yield to a preferred host or the last holder. That applies only until the
         start, and not after a move request has been handled."""
         self._was_up = False
@@ -53,7 +53,7 @@ class HolderStates:
         """When the start completed, including the health check. None if it has not."""
         self._is_recorded = False
         """The start has been recorded in the store: see `Queue.record_start`."""
-        self._is_excused = False
+        self._has_external_cause = False
         """A link or a replicated disk was unavailable during the start or when the set failed, so
         the failure does not count against this host."""
         self._awaits_turn = False
@@ -73,7 +73,7 @@ class HolderStates:
     def claim(self) -> Event:
         """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
-        self._heeds_rank = not agent.tenure.may_be_running
+        self._uses_preferences = not agent.tenure.may_be_running
         self._poll()
         blocked_at = self._host.now() + BLOCKED_S
         while not (self._is_eligible() and self._claim_locks() and self._has_its_disks()):
@@ -86,12 +86,12 @@ class HolderStates:
         if not agent.tenure.arm() and agent.fences and not agent.is_running:
             failure = "could not start (the fence cannot be armed)"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
-        agent.tenure.permit()
+        agent.tenure.open_guard()
         return Event.CLEARED
 
     def _is_eligible(self) -> bool:
         agent = self._agent
-        agent.update_blockers(self._tick, hurries=True)
+        agent.update_blockers(self._tick, has_lock=True)
         if agent.is_running:
             return True
         if agent.blockers.veto:
@@ -101,7 +101,7 @@ class HolderStates:
             raise Interrupt(Event.YIELDED, "rejoining the queue with a lease that supports fencing")
         elif Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort:
             self._host.report_status(f"not starting {self._name} until its health check passes")
-        elif self._host.now() >= agent.eligibility.rests_until:
+        elif self._host.now() >= agent.eligibility.retry_at:
             return True
         self._queue_status = ""
         return False
@@ -116,7 +116,7 @@ class HolderStates:
             agent.warn(agent.find_set(self._tick).refusal)
         try:
             if agent.blockers.disks.confirm():
-                return runner.further_locks == self._claimed
+                return runner.other_locks == self._claimed
             reason = agent.blockers.disks.vetoes[0]
         except CallFailed as error:
             reason = f"cannot read or write the record of its disks: {error}"
@@ -139,23 +139,23 @@ class HolderStates:
 
         The locks of bare IPs come last. Otherwise a blocked set would take them ahead of a running
         set whose agent has not been upgraded yet, and would displace that set after the upgrade."""
-        agent, further = self._agent, self._agent.runner.further_locks
-        if further == self._claimed:
+        agent, other_locks = self._agent, self._agent.runner.other_locks
+        if other_locks == self._claimed:
             return True
         self._claimed = None
         with suppress(CallFailed):
             for are_ips in (False, True):
-                locks = [each for each in further if is_ip_lock(each) == are_ips]
+                locks = [each for each in other_locks if is_ip_lock(each) == are_ips]
                 for lock, ahead in agent.queue.claim(self._place.lease, locks).items():
                     if others := [
                         each for each in ahead if each.lease != agent.maintenance_mode.lease
                     ]:
-                        self._be_blocked(_blocked_by(lock, others[0]))
+                        self._handle_lock_conflict(_blocked_by(lock, others[0]))
                         return False
-            self._claimed = further
-        return further == self._claimed
+            self._claimed = other_locks
+        return other_locks == self._claimed
 
-    def _be_blocked(self, queue_status: str) -> None:
+    def _handle_lock_conflict(self, queue_status: str) -> None:
         self._queue_status = queue_status
         self._host.report_status(queue_status)
         if self._agent.tenure.may_be_running:
@@ -172,7 +172,7 @@ class HolderStates:
         Addresses have no data, so their clients need not wait for this write: `record_start`
         identifies their last holder."""
         agent, give_up_at = self._agent, self._host.now() + RECORD_S
-        self._heeds_rank = False
+        self._uses_preferences = False
         is_needed = not agent.is_running and not agent.tenure.margins.only_addresses
         while is_needed and self._host.now() < give_up_at:
             with suppress(CallFailed):
@@ -193,13 +193,13 @@ class HolderStates:
             if agent.standby_check is not None and agent.is_last_resort:
                 agent.standby_check.end_grace()
                 self._queue_status = Status.AILING
-        self._is_excused = bool(agent.blockers.check_links())
+        self._has_external_cause = bool(agent.blockers.check_links())
         self._health.start_set(self._tick)
         while not (self._serves() and self._was_up):
             self._pause()
         self._up_since = self._host.now()
-        agent.eligibility.is_broken = self._is_excused = False
-        agent.blockers.forget()
+        agent.eligibility.is_broken = self._has_external_cause = False
+        agent.blockers.clear()
         return Event.UP
 
     def run(self) -> Event:
@@ -227,12 +227,12 @@ class HolderStates:
         """Return whether the units are steady and the health check has passed. Raises Interrupt if
         the set has failed."""
         runner = self._agent.runner
-        is_new = self._agent.watch(self._tick, asks=bool(self._health.pending_failure))
+        is_new = self._agent.watch(self._tick, force=bool(self._health.pending_failure))
         units = [each.name for each in runner.members if not runner.is_job(each)]
         self._crashes.poll(units, runner.invocations)
         if (failure := runner.failure(was_up=self._was_up)) is not None:
-            self._is_excused |= self._agent.blockers.is_failure_excused()
-            if not self._was_up and (cause := runner.failed_dependency(self._tick)):
+            self._has_external_cause |= self._agent.blockers.has_external_fault()
+            if not self._was_up and (cause := runner.find_failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
         if not self._was_up and runner.is_up:
@@ -267,20 +267,20 @@ class HolderStates:
     # ---- after STOPPING
 
     def record(self, why: Interrupt) -> None:
-        """Update this host's fitness after the set has stopped, and record why it stopped."""
+        """Update this host's eligibility after the set has stopped, and record why it stopped."""
         eligibility, now = self._agent.eligibility, self._host.now()
         eligibility.is_offered = False
         self.is_flap |= why.event is Event.HUNG and self._up_since is not None
         if why.event in FAILURES:
-            if self._is_excused or self._agent.blockers.is_failure_excused():
-                eligibility.rest(why.reason, now)
+            if self._has_external_cause or self._agent.blockers.has_external_fault():
+                eligibility.back_off(why.reason, now)
             else:
                 eligibility.fail(why.reason, self._up_since, now, breaks=why.event is Event.CRASHED)
             self._host.report_status(
-                f"{why}: not retrying on this host for {eligibility.rest_s:g} s"
+                f"{why}: not retrying on this host for {eligibility.retry_delay_s:g} s"
             )
-        elif self._up_since is not None and now >= self._up_since + SHORT_S:
-            eligibility.forget()
+        elif self._up_since is not None and now >= self._up_since + SHORT_RUN_S:
+            eligibility.reset_backoff()
         # When the host shuts down, systemd may stop the set just before the agent.
         is_shut_down = why.event is Event.FAILED and self._host.must_exit
         if why.reason and self._up_since is not None:
@@ -312,7 +312,7 @@ class HolderStates:
         Raises Interrupt if this host must give the set up, reload, or enter maintenance mode."""
         agent, place = self._agent, self._place
         self._check_lease()
-        agent.follow_reload()
+        agent.reload_if_requested()
         agent.poll_commands()
         if agent.state is State.RUNNING:
             self._queue_status = Status.AILING if self._health.is_ailing else Status.RUNS
@@ -324,23 +324,23 @@ class HolderStates:
         agent.publish_status(queue_status)
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
-            self._follow_watchdog_daemon()
+            self._poll_fence()
             agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
-        if not is_healthy or self._failure or agent.queries.has_requests(place):
-            self._follow_requests(queue_status, is_healthy=is_healthy)
+        if not is_healthy or self._failure or agent.queries.poll_requests(place):
+            self._handle_requests(queue_status, is_healthy=is_healthy)
         self._host.turns.release(MOVE)
 
-    def _follow_requests(self, queue_status: str, *, is_healthy: bool) -> None:
+    def _handle_requests(self, queue_status: str, *, is_healthy: bool) -> None:
         agent = self._agent
         self._check_lease()
-        agent.follow_hold(self._place)
+        agent.poll_hold(self._place)
         if agent.tenure.hold:
             raise Interrupt(Event.HOLD_SAVED)
         self._check_lease()
         with suppress(CallFailed):
-            self._follow_wishes(queue_status, is_paced=is_healthy)
+            self._yield_if_outranked(queue_status, is_paced=is_healthy)
             self._leave_if_failing()
 
     @property
@@ -356,24 +356,24 @@ class HolderStates:
         queue = self._agent.queue
         if not (failure := self._failure):
             return
-        able = {each.node for each in queue.candidates()[1:] if each.status is Status.WAITS}
+        eligible = {each.node for each in queue.candidates()[1:] if each.status is Status.WAITS}
         if self._crashes.failure:
-            if able - queue.drained():
+            if eligible - queue.drained():
                 raise Interrupt(Event.CRASHED, f"{self._name} {failure}", failure)
-        elif able:
+        elif eligible:
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
 
-    def _follow_watchdog_daemon(self) -> None:
+    def _poll_fence(self) -> None:
         if self._agent.tenure.arm() and self._agent.files.watchdog_daemon_is_stopping():
             status = f"stopping {self._name}: the watchdog daemon is stopping"
             raise Interrupt(Event.YIELDED, status, WATCHDOG_DAEMON_STOPPED)
 
-    def _follow_wishes(self, queue_status: str, *, is_paced: bool) -> None:
+    def _yield_if_outranked(self, queue_status: str, *, is_paced: bool) -> None:
         agent, place = self._agent, self._place
         move_request = (
             agent.queue.move_request()
         )  # read first: its node was already queued when it was written
-        order = agent.queue.order() if self._heeds_rank else ()
+        order = agent.queue.order() if self._uses_preferences else ()
         better = agent.queue.better(place, move_request, order, is_last_resort=agent.is_last_resort)
         if better is not None:
             is_by_check = move_request is None and better[1] == Status.AILING
@@ -390,10 +390,10 @@ class HolderStates:
             message = f"releasing the lock: this host leaves {self._name} to {better[0]}"
             raise Interrupt(Event.YIELDED, message, better[1])
         if move_request is not None:  # the request is fulfilled, or cannot be fulfilled
-            self._heeds_rank = False
+            self._uses_preferences = False
             agent.eligibility.is_offered = True
             agent.publish_status(self._queue_status or agent.queue_status)
-            agent.queue.forget(move_request)
+            agent.queue.delete_request(move_request)
 
 
 def _blocked_by(lock: str, holder: Candidate) -> str:

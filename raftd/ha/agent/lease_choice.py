@@ -30,7 +30,7 @@ class LeaseChoice:
         self.wanted = self._fallback = settings.margins
         self._level_at = 0.0
 
-    def follow_set(self, units: Collection[str]) -> None:
+    def update_members(self, units: Collection[str]) -> None:
         self.wanted = self._settings.margins_for(units)
         self._fallback = self.wanted._replace(ttl_s=self._settings.margins.ttl_s)
 
@@ -46,12 +46,12 @@ class LeaseChoice:
         """Return whether a standby may resume a lease with these times."""
         return margins in {self.wanted, self._fallback}
 
-    def can_improve(self, margins: Margins) -> bool:
+    def poll_improvement(self, margins: Margins) -> bool:
         """Return whether a standby whose lease has these times should queue again."""
         if margins == self.wanted or not self.accepts(margins):
             return margins != self.wanted
         if self._host.now() >= self._level_at:
             self._level_at = self._host.now() + LEVEL_S
             with suppress(CallFailed):
-                return self._queue.has_direct_leases()
+                return self._queue.probe_direct_leases()
         return False

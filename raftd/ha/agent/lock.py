@@ -37,7 +37,7 @@ class Lock(AsyncLock):
         """`until` without reading further replies, one of which could report a loss."""
         return self._state.until
 
-    def rely_on(self, until: float) -> None:
+    def extend_deadline(self, until: float) -> None:
         if self._lost is None and until > self._state.until:
             self._state = replace(self._state, until=until)
 

@@ -68,11 +68,11 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     if agent.state is State.REPLACED:
         os.environ[_ELIGIBILITY] = eligibility.encode(agent.eligibility)
         os.environ[_TOKEN] = str(agent.tenure.token)
-        _execute_again(host)
+        _reexecute(host)
     queue.close()
 
 
-def _execute_again(host: Host) -> None:
+def _reexecute(host: Host) -> None:
     """Replace this process. If that fails, the process exits, and systemd starts a new agent."""
     words = sys.orig_argv if sys.argv[0].endswith(".py") else sys.argv
     host.turns.keep_across_exec()

@@ -31,28 +31,28 @@ TTL_S = 3650 * 86_400
 
 
 class MaintenanceMode:
-    """Advances a hold through its steps. Call `follow` regularly."""
+    """Advances a hold through its steps. Call `advance` regularly."""
 
     def __init__(self, queue: Queue, tenure: Tenure) -> None:
         self._queue = queue
         self._tenure = tenure
         self._key = f"{HOLDS}{queue.unit}"
         self._confirmed: tuple[Item, Sequence[str]] | None = None
-        """The record and the further locks for which the hold was last saved."""
+        """The record and the other locks for which the hold was last saved."""
         self._granted: dict[Item, int] = {}
         """The lease granted for a request, which is reused if the transaction must be retried."""
         self.lease = 0
         """The lease of this host's hold in any step, or 0. `Tenure.hold` has only a saved hold."""
 
-    def follow(self, place: QueuePlace, further: Sequence[str]) -> None:
-        """Take the next step. `further` are the set's other locks. Raises CallFailed, OSError."""
+    def advance(self, place: QueuePlace, other_locks: Sequence[str]) -> None:
+        """Take the next step. Raises CallFailed, OSError."""
         queue, tenure = self._queue, self._tenure
         item = queue.get(self._key)
         if tenure.hold:
-            has_news = (item, further) != self._confirmed
+            has_changed = (item, other_locks) != self._confirmed
         else:
-            has_news = item is not None and self._concerns(place, item)
-        if not has_news:
+            has_changed = item is not None and self._concerns(place, item)
+        if not has_changed:
             return
         item = queue.get(self._key, stale=False)
         hold = services.decode(Hold(), item.value if item else "")
@@ -65,11 +65,11 @@ class MaintenanceMode:
             return
         if hold.step == ASKED:
             if tenure.has_lock and self._take(item, hold):
-                self.follow(place, further)
+                self.advance(place, other_locks)
         elif is_own and hold.step == RESUMING:
-            self._resume(place, further)
+            self._resume(place, other_locks)
         elif is_own:
-            self._keep(place, further, item, hold)
+            self._establish(place, other_locks, item, hold)
 
     def _concerns(self, place: QueuePlace, item: Item) -> bool:
         node = services.decode(Hold(), item.value).node
@@ -91,21 +91,23 @@ class MaintenanceMode:
                 queue.revoke(lease)
         return True
 
-    def _keep(self, place: QueuePlace, further: Sequence[str], item: Item, hold: Hold) -> None:
-        self._queue.claim(hold.lease, further)
-        if not self._move_up_behind(place.lease, hold.lease, further) and not self._tenure.hold:
+    def _establish(
+        self, place: QueuePlace, other_locks: Sequence[str], item: Item, hold: Hold
+    ) -> None:
+        self._queue.claim(hold.lease, other_locks)
+        if not self._move_up_behind(place.lease, hold.lease, other_locks) and not self._tenure.hold:
             self._queue.revoke(hold.lease)  # another host acquired a lock before the hold
             return
         self._tenure.save_hold(hold.lease)
-        self._tenure.permit()
+        self._tenure.open_guard()
         if hold.step == TAKEN:
             self._step(item, hold._replace(step=SAVED))
-        self._confirmed = (item, further)
+        self._confirmed = (item, other_locks)
 
-    def _resume(self, place: QueuePlace, further: Sequence[str]) -> None:
+    def _resume(self, place: QueuePlace, other_locks: Sequence[str]) -> None:
         queue, tenure = self._queue, self._tenure
-        queue.claim(place.lease, further)
-        if self._move_up_behind(self.lease, place.lease, further):
+        queue.claim(place.lease, other_locks)
+        if self._move_up_behind(self.lease, place.lease, other_locks):
             place.check()
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
@@ -116,16 +118,16 @@ class MaintenanceMode:
             tenure.save_hold(None)
         queue.revoke(self.lease)
 
-    def _move_up_behind(self, holder: int, heir: int, further: Sequence[str]) -> bool:
-        """Move the lease `heir` up to directly behind `holder` in the queue of each lock.
+    def _move_up_behind(self, holder: int, successor: int, other_locks: Sequence[str]) -> bool:
+        """Move the lease `successor` up to directly behind `holder` in the queue of each lock.
 
-        Return True if `heir` now has each lock, or is next in line for it."""
+        Return True if `successor` now has each lock, or is next in line for it."""
         is_next = True
-        for unit in (self._queue.unit, *further):
+        for unit in (self._queue.unit, *other_locks):
             leases = [each.lease for each in self._queue.candidates(unit, stale=False)]
-            if heir not in leases or leases[0] not in {holder, heir}:
+            if successor not in leases or leases[0] not in {holder, successor}:
                 is_next = False
-            elif between := leases[1 : leases.index(heir)]:
+            elif between := leases[1 : leases.index(successor)]:
                 still_wait = [Compare(place_of(unit, holder), ">", created=0)]
                 deletes = [Delete(place_of(unit, each)) for each in between]
                 is_next &= self._queue.write(*deletes, only_if=still_wait)

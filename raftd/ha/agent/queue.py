@@ -45,7 +45,7 @@ _DIRECT_RESERVE = 0.66
 refuses it, because too little time would be left for an election."""
 
 
-class _Hurried(Call[T]):
+class _QuickCall(Call[T]):
     """A call for which the node waits only briefly for other members."""
 
     def within(self, seconds: float | None) -> Parameters:
@@ -91,9 +91,9 @@ class QueuePlace:
         """Assume that the lock still has this token, until the node reports another place."""
         self._lock.inherit(token)
 
-    def rely_on(self, until: float) -> None:
+    def extend_deadline(self, until: float) -> None:
         """Use a deadline that the cluster has promised for this lease on another connection."""
-        self._lock.rely_on(until)
+        self._lock.extend_deadline(until)
 
     def acquire(self, seconds: float) -> bool:
         """Wait for the lock, and return whether this host has it now. Raises LeaseLost."""
@@ -123,7 +123,7 @@ class Queue:
         self.unit = unit
         self.node = ""
         """The name of this host's node, once `own` has found it."""
-        self.patience: Callable[[], float] = lambda: TIMEOUT_S
+        self.timeout_s: Callable[[], float] = lambda: TIMEOUT_S
         """Returns the timeout of the next call in seconds. `Tenure` limits it to its deadlines."""
         self.meanwhile: Meanwhile | None = None
         """Runs during a slow call. `Tenure` uses it to publish renewals and feed the watchdog."""
@@ -138,8 +138,8 @@ class Queue:
 
     def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
         """Join the queue with a new lease, or resume `lease` if this host already has one."""
-        is_usual = margins._replace(only_addresses=False) == Margins()
-        return self._join(state, lease, None if is_usual else margins.ttl_s, margins.term_s)
+        is_default = margins._replace(only_addresses=False) == Margins()
+        return self._join(state, lease, None if is_default else margins.ttl_s, margins.term_s)
 
     def join_direct(self, state: str, margins: Margins) -> QueuePlace | None:
         """Like `join` with a new lease, but return None if sessions are not direct yet."""
@@ -150,10 +150,10 @@ class Queue:
         place.set_reserve(margins.term_s)
         return place
 
-    def has_direct_leases(self) -> bool:
+    def probe_direct_leases(self) -> bool:
         """Return whether new sessions are direct. If they are not, this call writes nothing."""
         with suppress(Invalid):
-            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self.patience())
+            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self.timeout_s())
             return True
         return False
 
@@ -164,13 +164,13 @@ class Queue:
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
-        move_request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
-        lock = run(Lock.open(self._pool, reserve_s, self.patience(), move_request, lease, ttl_s))
+        request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
+        lock = run(Lock.open(self._pool, reserve_s, self.timeout_s(), request, lease, ttl_s))
         return QueuePlace(lock, state if lease is None else "")
 
     def extend(self, place: QueuePlace) -> None:
         """Renew a direct lease with the grace period, so that it outlasts a short absence."""
-        place.rely_on(self._do(calls.keep_alive(place.lease, grace=True)).until)
+        place.extend_deadline(self._do(calls.keep_alive(place.lease, grace=True)).until)
 
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
         """Return the holder of a unit's lock, followed by the hosts that wait for it."""
@@ -199,7 +199,7 @@ class Queue:
             hosts = {url.partition("tcp://")[2].rpartition(":")[0]: urls[url] for url in urls}
             return {host.strip("[]"): name for host, name in hosts.items() if host}
 
-        return self._do(_Hurried(f"{NODE}.GetStatus", {}, read))
+        return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         return self._do(calls.txn(Txn(only_if, operations))).succeeded
@@ -211,7 +211,7 @@ class Queue:
         self._do(calls.revoke(lease))
 
     def _do(self, call: Call[T]) -> T:
-        return run(self._pool.do(call, self.patience(), self.meanwhile))
+        return run(self._pool.do(call, self.timeout_s(), self.meanwhile))
 
     # ---- the lock of the elected unit
 
@@ -233,7 +233,7 @@ class Queue:
         """Return the pending move request, whose value is the node that should run the unit."""
         return self.get(f"{MOVES}{self.unit}")
 
-    def forget(self, move_request: Item) -> None:
+    def delete_request(self, move_request: Item) -> None:
         """Delete a move request, unless a newer one has replaced it."""
         self.write(
             Delete(move_request.key),

@@ -11,7 +11,7 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
 from raftd.ha.agent.tenure import Tenure
-from raftd.ha.base.background import Examination
+from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.base.plain_files import text_of
@@ -63,10 +63,10 @@ class Reporting:
         self._files = files
         self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
-        self._about_file = Examination(host.etc, POLL_S, "")
+        self._file_warning = PeriodicTask(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
-        self._review = Examination(host.etc, REVIEW_S, _Review())
-        self._about_units: tuple[list[str], tuple[str, ...], str] | None = None
+        self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
+        self._units_review: tuple[list[str], tuple[str, ...], str] | None = None
         """The names of the set's units, and the settings in effect and the warning for them."""
         self._published: tuple[int, Report] | None = None
         """The lease and the report of the last successful write."""
@@ -84,7 +84,11 @@ class Reporting:
         place, now = self._tenure.place, self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
-        warning = self._hang() or self._about_file.poll(now, self._compare_file) or known.settings
+        warning = (
+            self._hang_warning()
+            or self._file_warning.poll(now, self._compare_file)
+            or known.settings
+        )
         ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
         is_running = state is State.RUNNING
         runner.external.poll(runner.root.since if is_running else "")
@@ -92,8 +96,8 @@ class Reporting:
             phase=_PHASES[state],
             units=tuple(runner.comparable),
             obstacles=blockers.in_files if is_running else blockers.found,
-            settings=warning or (self._about_set(runner) if is_running else ""),
-            conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.rivals(ip)),
+            settings=warning or (self._set_warning(runner) if is_running else ""),
+            conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.conflicts(ip)),
             fence=self._fence(state, blockers),
             reset_ms=self._reset_ms,
             exclusive=bool(self._settings.check and self._settings.check.exclusive),
@@ -117,7 +121,7 @@ class Reporting:
         else:
             self._published = (place.lease, report)
             if self._reset_ms and not self._host.etc.hangs():
-                self._host.etc.start(self._files.forget_reset)
+                self._host.etc.start(self._files.clear_reset)
 
     def _with_check(self, report: Report, check: Check) -> Report:
         if not (failure := check.failure if self._tenure.may_be_running else check.obstacle):
@@ -131,16 +135,16 @@ class Reporting:
 
     def _with_review(self, report: Report, runner: Runner) -> Report:
         names, check = [each.name for each in runner.members], self._settings.check
-        if self._about_units is None or self._about_units[0] != names:
+        if self._units_review is None or self._units_review[0] != names:
             skipped = check and settings_review.skipped_standbys(
                 check, self._queue.unit, runner.units
             )
-            self._about_units = (
+            self._units_review = (
                 names,
                 settings_review.in_effect(self._settings, names),
                 skipped or "",
             )
-        _, in_effect, warning = self._about_units
+        _, in_effect, warning = self._units_review
         review = self._review.poll(self._host.now(), self._review_files)
         warnings = tuple(filter(None, (warning, *review.warnings)))
         return report._replace(
@@ -155,7 +159,7 @@ class Reporting:
             (settings_review.ignored_file(name), match), settings_review.unused_files(elected)
         )
 
-    def _hang(self) -> str:
+    def _hang_warning(self) -> str:
         for what, each in (("its settings", self._host.etc), ("its programs", self._host.programs)):
             if each.hangs(HUNG_S):
                 return f"the state of {what} is unknown, because a file system does not respond"
@@ -181,7 +185,7 @@ class Reporting:
         is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
         return agents.UNFENCED if is_serving else agents.FENCE_ON
 
-    def _about_set(self, runner: Runner) -> str:
+    def _set_warning(self, runner: Runner) -> str:
         if names := runner.unstarted:
             return (
                 f"its set has grown, and does not run whole until `systemctl start {join(names)}`"

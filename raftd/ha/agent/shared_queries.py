@@ -32,9 +32,9 @@ class SharedQueries:
         self._revision = -1
         """The store's revision just before `_moves_and_drains` was read."""
         self._states: list[str] = []
-        """Each unit's line in systemd's list of units, as of the last `have_changed`."""
+        """Each unit's line in systemd's list of units, as of the last `poll_units`."""
 
-    def has_requests(self, place: QueuePlace) -> bool:
+    def poll_requests(self, place: QueuePlace) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
         queue = self._queue
         try:
@@ -54,7 +54,7 @@ class SharedQueries:
             self._revision = holds.revision
         return "\n".join([*(each.key for each in holds.items), *self._moves_and_drains])
 
-    def have_changed(self, units: Collection[str], wait: Wait) -> bool:
+    def poll_units(self, units: Collection[str], wait: Wait) -> bool:
         """Return whether the state or job of one of the units has changed since the last call."""
 
         def query() -> str:

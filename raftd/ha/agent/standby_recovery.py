@@ -37,9 +37,9 @@ class StandbyRecovery:
                 agent.host.log("an administrator reset the failure state of this host")
                 agent.eligibility, place.state = Eligibility(), Status.WAITS
             elif queue and agent.eligibility.is_broken and now >= agent.eligibility.offers_at:
-                self._follow(queue[0])
+                self._update_offer(queue[0])
 
-    def _follow(self, holder: Candidate) -> None:
+    def _update_offer(self, holder: Candidate) -> None:
         """Offer this host while the holder is unhealthy. During a move, the offer does not change,
         so that it lasts until the start."""
         agent, eligibility = self._agent, self._agent.eligibility

@@ -17,7 +17,7 @@ from contextlib import suppress
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.required_disks import RequiredDisks
-from raftd.ha.base.background import Examination
+from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local.dependencies import required, unloadable
@@ -61,16 +61,16 @@ class StartBlockers:
         self._unloadable: list[str] = []
         self._programs: dict[str, list[str]] = {}
         """The services that run each program."""
-        self._elsewhere: list[str] = []
+        self._changing_directories: list[str] = []
         """Directories whose content may be different when the set starts."""
         self._members: dict[str, str] | None = None
         """The name of the cluster member that has each IP address. None until the node responds."""
         self._resolved: dict[str, list[str]] = {}
         self._poll_at = self._members_at = 0.0
-        self._missing = Examination[list[str]](host.programs, POLL_S, [])
+        self._missing = PeriodicTask[list[str]](host.programs, POLL_S, [])
         self._scripts: dict[str, str] = {}
         """The text of each local script, as it was last read."""
-        self._is_behind = False
+        self._is_outdated = False
         """The scripts could not be read, because their file system hung."""
         self._addresses: list[str] = []
         """The units of the addresses whose links are watched."""
@@ -79,9 +79,9 @@ class StartBlockers:
         self.foreign_disks: set[str] = set()
         """The units through which the set uses DRBD resources that raftd does not manage."""
         self.disks = RequiredDisks(runner, queue)
-        self.forget()
+        self.clear()
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Clear the blockers, because the set is running."""
         self.found: tuple[str, ...] = ()
         self.links: tuple[str, ...] = ()
@@ -91,12 +91,14 @@ class StartBlockers:
         self.refusal: Failure | None = None
         """The veto as an error, if only a change of the configuration can remove it."""
 
-    def poll(self, wait: Wait, *, fences: bool, hurries: bool) -> None:
-        """Update `found`. A host that `hurries` has the lock, so it requests the members' addresses
+    def poll(self, wait: Wait, *, fences: bool, has_lock: bool) -> None:
+        """Update `found`. To start quickly, a host with the lock requests the members' addresses
         only if it has never read them."""
         self.check_files(wait)
         ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
-        if ips and (self._members is None or (not hurries and self._host.now() > self._members_at)):
+        if ips and (
+            self._members is None or (not has_lock and self._host.now() > self._members_at)
+        ):
             self._read_members(wait)
         members = self._members or {}
         taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
@@ -106,7 +108,7 @@ class StartBlockers:
             else taken
         )
         vetoes = [*vetoes, *(text for state, text in self._copies() if state != "current")]
-        if not hurries or self.disks.vetoes:
+        if not has_lock or self.disks.vetoes:
             self.disks.poll(self._host.now())
         vetoes += self.disks.vetoes
         self.veto = next(iter(vetoes), "")
@@ -122,7 +124,7 @@ class StartBlockers:
     def _copies(self) -> list[tuple[str, str]]:
         return [self._files.disk(each) for each in self._runner.units if each.startswith(DISK)]
 
-    def is_failure_excused(self) -> bool:
+    def has_external_fault(self) -> bool:
         """Return whether a link or a replicated disk explains a failure of the set. Both are
         watched on a standby, so the failure need not count against this host."""
         disks = [unit for name, unit in self._runner.units.items() if name.startswith(DISK)]
@@ -147,18 +149,22 @@ class StartBlockers:
         return f"has failed ({lacking[0]} is missing)" if lacking else ""
 
     def check_files(self, wait: Wait) -> None:
-        can_catch_up = self._is_behind and not self._host.programs.is_busy
+        can_catch_up = self._is_outdated and not self._host.programs.is_busy
         if can_catch_up or self._generation != self._runner.generation:
             self._read_units(wait)
-        self._missing.poll(self._host.now(), lambda: self._lacking(self._programs))
+        self._missing.poll(self._host.now(), lambda: self._missing_programs(self._programs))
         if self._host.now() >= self._poll_at:
             self._poll_at = self._host.now() + POLL_S
             # A mount by label or UUID reveals its device only while it is mounted.
             for path in self._files.drbd_mounts() if self._plain_mounts else ():
                 self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
 
-    def _lacking(self, programs: Collection[str]) -> list[str]:
-        return [each for each in sorted(programs) if self._files.lacks(each, self._elsewhere)]
+    def _missing_programs(self, programs: Collection[str]) -> list[str]:
+        return [
+            each
+            for each in sorted(programs)
+            if self._files.is_missing(each, self._changing_directories)
+        ]
 
     def _read_units(self, wait: Wait) -> None:
         """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
@@ -179,7 +185,7 @@ class StartBlockers:
         mounts = {each for name in needed for each in graph[name].pulls if each.endswith(".mount")}
         graph.load(mounts)
         mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
-        self._elsewhere = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
+        self._changing_directories = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
         own = {name: _COMMAND.findall(shown[name]) for name in services if name in runner.units}
         missing = self._examine(programs, [row[0] for rows in own.values() for row in rows], wait)
         runner.external.read(runner.members, {name: self._texts(own[name]) for name in own})
@@ -202,14 +208,24 @@ class StartBlockers:
     def _examine(self, programs: Collection[str], paths: list[str], wait: Wait) -> list[str]:
         """Return the missing programs, and read those of `paths` that are local scripts. Reading
         a script on one of the set's mounts could trigger an automount, or wait for a lost disk."""
-        host, unread = self._host, (*_PACKAGED, *(f"{each}/" for each in self._elsewhere))
+        host, unread = (
+            self._host,
+            (*_PACKAGED, *(f"{each}/" for each in self._changing_directories)),
+        )
         paths = [path for path in paths if path[0] == "/" and not path.startswith(unread)]
-        missing, self._is_behind = [each for each in self._missing.known if each in programs], True
+        missing, self._is_outdated = (
+            [each for each in self._missing.known if each in programs],
+            True,
+        )
         with suppress(OSError):
             missing, self._scripts = host.programs.call(
-                lambda: (self._lacking(programs), {each: host.script(each) for each in paths}), wait
+                lambda: (
+                    self._missing_programs(programs),
+                    {each: host.script(each) for each in paths},
+                ),
+                wait,
             )
-            self._is_behind = False
+            self._is_outdated = False
         return missing
 
     def _texts(self, commands: list[tuple[str, str, str]]) -> list[str]:

@@ -67,8 +67,8 @@ class Tenure:
         """systemd has been told that the agent has started."""
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
-        self.follow_set([each.name for each in files.members()])
-        queue.patience, queue.meanwhile = self._patience, self.attend
+        self.update_members([each.name for each in files.members()])
+        queue.timeout_s, queue.meanwhile = self._prepare_call, self.keep_alive
 
     @property
     def has_lock(self) -> bool:
@@ -91,11 +91,11 @@ class Tenure:
 
     # ---- the lease
 
-    def follow_set(self, units: Collection[str]) -> None:
+    def update_members(self, units: Collection[str]) -> None:
         """Adapt the margins to the set's units. A set of addresses that gains a service keeps its
         lease, but must begin to stop earlier."""
         self._units = units
-        self.choice.follow_set(units)
+        self.choice.update_members(units)
         self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
         if self.place is not None:
             self.place.set_reserve(self.margins.term_s)
@@ -128,10 +128,10 @@ class Tenure:
         except LeaseLost:
             self._apply(Change.RELEASED)
             if self.may_be_running:
-                self.doubt()
+                self.mark_unconfirmed()
             raise
         if self.position.is_guard_open and not self.hold:
-            self.place.rely_on(self.until)  # it may include the grace period of a reload
+            self.place.extend_deadline(self.until)  # it may include the grace period of a reload
             self.place.inherit(self.token)
         self._apply(Change.JOINED)
 
@@ -148,7 +148,7 @@ class Tenure:
             is_early = self.place.until <= self._host.now() < self.until
             was_broken = is_early and lost.reason != EXPIRED
             if self.may_be_running:  # if the lock was taken away, another host may get it soon
-                self.doubt()
+                self.mark_unconfirmed()
             return Loss(lost.reason, was_broken)
         self._publish(until)
         return None
@@ -157,10 +157,10 @@ class Tenure:
         if self.has_lock and self.may_be_running:
             self.until = until
             self._apply(Change.RENEWED)
-            if self._memory != self._saved:
+            if self._lease_to_save != self._saved:
                 self._save()
 
-    def attend(self) -> float:
+    def keep_alive(self) -> float:
         """Publish a new deadline and feed the watchdog while the agent waits for something else.
         Return the seconds until that is due again. The next `renew` reports a lost lease."""
         self.feed()
@@ -198,7 +198,7 @@ class Tenure:
 
     # ---- the set
 
-    def permit(self) -> None:
+    def open_guard(self) -> None:
         """Let the set's units start. This host has all their locks, or a hold."""
         assert self.place is not None
         self.until = self.place.until
@@ -227,13 +227,13 @@ class Tenure:
     def _has_time(self, until: float) -> bool:
         return self._host.now() < until - self.margins.term_s
 
-    def doubt(self, patience_s: float = 0.0) -> None:
+    def mark_unconfirmed(self, delay_s: float = 0.0) -> None:
         """Record that the set may be running without the lock. Unless a renewal confirms the lock,
-        the stop must begin in `patience_s` seconds."""
-        self.until = min(self.until, self._host.now() + patience_s + self.margins.term_s)
-        self._apply(Change.DOUBTED)
+        the stop must begin in `delay_s` seconds."""
+        self.until = min(self.until, self._host.now() + delay_s + self.margins.term_s)
+        self._apply(Change.UNCONFIRMED)
 
-    def forbid(self) -> None:
+    def close_guard(self) -> None:
         """Close the start guard."""
         self._apply(Change.FORBIDDEN)
         self._save()
@@ -245,12 +245,12 @@ class Tenure:
         self._save()
 
     @property
-    def _memory(self) -> SavedLease:
+    def _lease_to_save(self) -> SavedLease:
         return SavedLease(self.lease, self.until if self.may_be_running else None, self.margins)
 
     def _save(self) -> None:
         """Write the state for the watchdog daemon, the start guard and the next process."""
-        self._saved = self._memory
+        self._saved = self._lease_to_save
         if self.is_fenced and self.may_be_running:
             self._save_fence(self.until)
         try:
@@ -278,7 +278,7 @@ class Tenure:
 
     def abandon_hold(self) -> None:
         """End a hold without inheriting its locks. The set's stop does not wait for the disk."""
-        self.doubt()
+        self.mark_unconfirmed()
         if self.hold:
             self._remove_hold_file()
             self._set_hold(None)
@@ -304,7 +304,7 @@ class Tenure:
     def inherit(self) -> None:
         """End a hold whose locks pass to this host's own lease. Raises OSError."""
         self._apply(Change.GRANTED)
-        self.permit()
+        self.open_guard()
         self.save_hold(None)
         self.arm()
 
@@ -312,39 +312,41 @@ class Tenure:
 
     @property
     def must_stop(self) -> bool:
-        return self._left(self.margins.term_s) <= 0
+        return self._time_left_s(self.margins.term_s) <= 0
 
     @property
     def must_kill(self) -> bool:
-        return self._left(self.margins.kill_s) <= 0
+        return self._time_left_s(self.margins.kill_s) <= 0
 
     @property
     def is_fresh(self) -> bool:
         """Whether at least half of the time between a renewal and the stop is left, or no deadline
         applies."""
-        return self._left(self.margins.term_s) >= (self.margins.ttl_s - self.margins.term_s) / 2
+        return (
+            self._time_left_s(self.margins.term_s) >= (self.margins.ttl_s - self.margins.term_s) / 2
+        )
 
     def pause(self) -> None:
         self.feed()
-        end = self._host.now() + self.within(min(STEP_S, self.margins.tick_s))
-        while (left_s := end - self._host.now()) > 0 and not self.nap(left_s):
+        end = self._host.now() + self.limit_wait(min(STEP_S, self.margins.tick_s))
+        while (left_s := end - self._host.now()) > 0 and not self.sleep(left_s):
             pass
 
-    def nap(self, seconds: float) -> bool:
+    def sleep(self, seconds: float) -> bool:
         """Sleep like `Host.pause`. A renewal is published immediately, and also ends the sleep."""
         end = self._host.now() + seconds
         is_interrupted = self._host.pause(seconds)
         # With a short TTL, a restarted node must be found before the agent's next round.
         if self._host.now() < end or self.margins.tick_s < STEP_S:
-            self.attend()
+            self.keep_alive()
         return is_interrupted
 
-    def within(self, seconds: float) -> float:
+    def limit_wait(self, seconds: float) -> float:
         """Return `seconds`, or less if a deadline or systemd's watchdog needs attention sooner."""
         return min(self._before_deadline(seconds), self._watchdog_s / 3)
 
     def _before_deadline(self, seconds: float) -> float:
-        ahead = [self._left(self.margins.term_s), self._left(self.margins.kill_s)]
+        ahead = [self._time_left_s(self.margins.term_s), self._time_left_s(self.margins.kill_s)]
         return min([seconds, *(each for each in ahead if each > 0)])
 
     def become_ready(self) -> None:
@@ -363,21 +365,21 @@ class Tenure:
         themselves at the deadline, so their agent is replaced only after that has happened. With a
         lease that is not direct, their processes may be those of an earlier release."""
         margins, place = self.margins, self.place
-        if self._left(margins.ttl_s / 2) > WATCHDOG_S:
+        if self._time_left_s(margins.ttl_s / 2) > WATCHDOG_S:
             return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
         if margins.stops_immediately and place is not None and place.is_direct:
             return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
         return WATCHDOG_S * margins.tick_s
 
-    def _left(self, margin_s: float) -> float:
+    def _time_left_s(self, margin_s: float) -> float:
         return math.inf if self.hold else self.until - margin_s - self._host.now()
 
-    def _patience(self) -> float:
-        """Return the timeout of the next call to the node. `attend` feeds the watchdog during all
-        calls, except the one that opens the session."""
+    def _prepare_call(self) -> float:
+        """Feed the watchdog, and return the timeout of the next call to the node. `keep_alive` runs
+        during all calls, except the one that opens the session."""
         self.feed()
         least = self.margins.tick_s / 2
-        limit = self.within if self.place is None else self._before_deadline
+        limit = self.limit_wait if self.place is None else self._before_deadline
         return least if self.must_kill else max(least, limit(TIMEOUT_S))
 
 

@@ -59,7 +59,7 @@ class Change(Enum):
     RENEWED = auto()
     """The lease has the lock, and a new deadline."""
     PERMITTED = auto()
-    DOUBTED = auto()
+    UNCONFIRMED = auto()
     """The set may be running without the lock."""
     FORBIDDEN = auto()
     STOPPED = auto()
@@ -74,7 +74,7 @@ _ALWAYS = {Change.PERMITTED: Run.PERMITTED, Change.STOPPED: Run.STOPPED}
 _OPEN = {
     **_ALWAYS,
     Change.RENEWED: Run.PERMITTED,
-    Change.DOUBTED: Run.UNCONFIRMED,
+    Change.UNCONFIRMED: Run.UNCONFIRMED,
     Change.FORBIDDEN: Run.FORBIDDEN,
 }
 
@@ -84,13 +84,13 @@ TRANSITIONS: dict[State, dict[Change, State]] = {
     Claim.ABANDONED: {Change.REVOKED: Claim.NO_LEASE, Change.RELEASED: Claim.ABANDONED},
     Claim.QUEUED: {Change.GRANTED: Claim.LOCKED, Change.RELEASED: Claim.ABANDONED},
     Claim.LOCKED: {Change.GRANTED: Claim.LOCKED, Change.RELEASED: Claim.ABANDONED},
-    Run.STOPPED: {**_ALWAYS, Change.DOUBTED: Run.FORBIDDEN, Change.FORBIDDEN: Run.STOPPED},
+    Run.STOPPED: {**_ALWAYS, Change.UNCONFIRMED: Run.FORBIDDEN, Change.FORBIDDEN: Run.STOPPED},
     Run.PERMITTED: {**_OPEN},
     Run.UNCONFIRMED: {**_OPEN},
     Run.FORBIDDEN: {
         **_ALWAYS,
         Change.RENEWED: Run.FORBIDDEN,
-        Change.DOUBTED: Run.FORBIDDEN,
+        Change.UNCONFIRMED: Run.FORBIDDEN,
         Change.FORBIDDEN: Run.FORBIDDEN,
     },
     Enforcer.AGENT: {

@@ -16,7 +16,7 @@ from raftd.ha.base.worker import Worker
 
 T = TypeVar("T")
 
-PATIENCE_S = 3.0
+IO_TIMEOUT_S = 3.0
 """A caller continues without its result after this time."""
 
 
@@ -62,7 +62,7 @@ class Background:
     def is_busy(self) -> bool:
         return self._last is not None and not self._last.is_done
 
-    def hangs(self, seconds: float = PATIENCE_S) -> bool:
+    def hangs(self, seconds: float = IO_TIMEOUT_S) -> bool:
         return self.is_busy and self._now() >= self._busy_since + seconds
 
     def start(self, work: Callable[[], T], *, wakes: bool = False) -> Task[T]:
@@ -77,7 +77,7 @@ class Background:
         return task
 
     def call(
-        self, work: Callable[[], T], wait: Callable[[], None], seconds: float = PATIENCE_S
+        self, work: Callable[[], T], wait: Callable[[], None], seconds: float = IO_TIMEOUT_S
     ) -> T:
         """Return the work's result, and call `wait` meanwhile. Raises OSError if it is unknown."""
         if self.hangs(seconds):
@@ -96,7 +96,7 @@ class Background:
         return task.result()
 
 
-class Examination(Generic[T]):
+class PeriodicTask(Generic[T]):
     """A periodic task. `known` is its last result, which stays while the next one hangs."""
 
     def __init__(self, background: Background, interval_s: float, known: T) -> None:

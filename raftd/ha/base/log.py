@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from raftd.ha.base.worker import Worker
 
-_MOST_LINES = 200
+_MAX_LINES = 200
 
 
 class Log(Worker):
@@ -23,7 +23,7 @@ class Log(Worker):
         if self._dropped:
             line = f"<4>dropped {self._dropped} messages: the log was blocked\n{line}"
         self._dropped += 1
-        if self.backlog < _MOST_LINES:
+        if self.backlog < _MAX_LINES:
             with suppress(OSError):
                 self.submit(lambda: self._write(f"{line}\n".encode(errors="backslashreplace")))
                 self._dropped = 0

@@ -28,7 +28,7 @@ def find(node: str | None, socket: str | None) -> str:
         message = f"not permitted: cannot access {error.path}; run raftctl as root"
         raise Failure(message, ExitCode.NOT_PERMITTED) from None
     except NoDaemon:
-        raise _nothing_runs(node) from None
+        raise _no_node_running(node) from None
 
 
 def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> str:
@@ -40,7 +40,7 @@ def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> s
     except ValueError as error:
         raise Failure(f"--node {error}", ExitCode.USAGE) from None
     except SeveralDaemons as error:
-        raise Failure(_say_which(node, error), ExitCode.USAGE) from None
+        raise Failure(_ambiguous_node(node, error), ExitCode.USAGE) from None
 
 
 def is_fresh() -> bool:
@@ -58,7 +58,7 @@ def is_fresh() -> bool:
         return False
 
 
-def _nothing_runs(node: str | None) -> Failure:
+def _no_node_running(node: str | None) -> Failure:
     """Return the Failure for a missing node, with systemd's explanation or with setup advice."""
     message = "No raftd node is running on this host"
     if node is not None:
@@ -81,6 +81,6 @@ def _nothing_runs(node: str | None) -> Failure:
     return failure
 
 
-def _say_which(node: str | None, error: SeveralDaemons) -> str:
+def _ambiguous_node(node: str | None, error: SeveralDaemons) -> str:
     what = "several nodes are running" if node is None else f"there are two nodes named {node}"
     return f"{what}; select one: {' or '.join(f'--{name} {value}' for name, value in error.ways)}"

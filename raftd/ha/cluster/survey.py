@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 POLL_S = 0.2
-PATIENCE_S = 20.0
+NODE_CHECK_S = 20.0
 """If a move takes longer than this, the health of the source node is checked."""
 
 
@@ -159,16 +159,16 @@ def forget(session: Session, name: str) -> bool:
 
 
 def until(
-    session: Session, look: Callable[[Survey], T | None], node: str, leaving: Collection[str]
+    session: Session, evaluate: Callable[[Survey], T | None], node: str, leaving: Collection[str]
 ) -> T:
-    """Repeat the survey until `look` returns a result other than None, and return that result.
+    """Repeat the survey until `evaluate` returns a result other than None, and return that result.
 
     The units in `leaving` should move off `node`. Raises Failure if that node is too unhealthy to
     pass the request on to its agents."""
-    doubt_at = time.monotonic() + PATIENCE_S
-    while (found := look(now := Survey(session))) is None:
-        if time.monotonic() >= doubt_at:
-            doubt_at = time.monotonic() + PATIENCE_S
+    check_at = time.monotonic() + NODE_CHECK_S
+    while (found := evaluate(now := Survey(session))) is None:
+        if time.monotonic() >= check_at:
+            check_at = time.monotonic() + NODE_CHECK_S
             for unit in leaving:
                 if (holder := now.runs(unit)) and holder.node == node:
                     _check_node(session, node, unit)

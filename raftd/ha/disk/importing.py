@@ -16,7 +16,7 @@ from raftd.workloads.disks import MEASURING
 
 _MEASURE_S = 120.0
 """How long the import waits for the size of the peer's directory."""
-_MOST_LINKS = 5
+_MAX_LINKS = 5
 
 
 def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
@@ -39,8 +39,8 @@ def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
     _check_unused(path)
     directory.create(path)
     links = dict(contents.outside_links(copy, contents.walk(path)))
-    if doubts := _doubt_about_host(store, copy) + _doubt_about_links(links):
-        confirm(doubts.strip())
+    if warnings := _host_warning(store, copy) + _links_warning(links):
+        confirm(warnings.strip())
     size_bytes, before = copy.size_bytes(), contents.fingerprint(path)
     drbd.down()
     if not drbd.is_blank():
@@ -76,7 +76,7 @@ def _check_unchanged(path: str, fingerprint: int) -> None:
         )
 
 
-def _doubt_about_host(store: Store, copy: Copy) -> str:
+def _host_warning(store: Store, copy: Copy) -> str:
     """Return a warning if the peer is more likely to have the data. Both directories may have
     files, because installing a database server creates an empty database."""
     path, peer = copy.record.directory, copy.peer
@@ -97,9 +97,9 @@ def _size_on_peer(store: Store, copy: Copy) -> int:
     return report.directory_bytes if report else MEASURING
 
 
-def _doubt_about_links(links: dict[str, str]) -> str:
-    shown = ", ".join(map(" -> ".join, sorted(links.items())[:_MOST_LINKS]))
-    more = f" and {len(links) - _MOST_LINKS} more" if len(links) > _MOST_LINKS else ""
+def _links_warning(links: dict[str, str]) -> str:
+    shown = ", ".join(map(" -> ".join, sorted(links.items())[:_MAX_LINKS]))
+    more = f" and {len(links) - _MAX_LINKS} more" if len(links) > _MAX_LINKS else ""
     return shown and (
         f"The data behind these links will not be replicated: {shown}{more}. If the service needs"
         " that data after a failover, move it into the directory first."

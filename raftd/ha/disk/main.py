@@ -50,12 +50,12 @@ def main(words: Sequence[str]) -> int:
     return _PEER_IS_OUTDATED if action == "fence-peer" else 0
 
 
-def _retry(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None:
-    """Retry `is_allowed` while it raises Failure. Raise Failure unless it returns True in time."""
+def _retry(clock: Clock, seconds: float, attempt: Callable[[], bool]) -> None:
+    """Retry `attempt` while it raises Failure. Raise Failure unless it returns True in time."""
     end = clock.now() + seconds
     while True:
         try:
-            if is_allowed():
+            if attempt():
                 return
             break
         except Failure:
@@ -68,12 +68,12 @@ def _retry(clock: Clock, seconds: float, is_allowed: Callable[[], bool]) -> None
 def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
     store = Store.of(copy, clock)
 
-    def is_allowed() -> bool:
+    def attempt() -> bool:
         if copy.is_marked("stalled"):
             raise Failure("a device that hangs must not have the only current copy")
         return store.decide(copy, rule)[0]
 
-    _retry(clock, seconds, is_allowed)
+    _retry(clock, seconds, attempt)
 
 
 def _promote(copy: Copy, clock: Clock) -> None:

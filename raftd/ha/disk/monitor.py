@@ -46,7 +46,7 @@ class Monitor:
         self._links: Task[str] | None = None
         self._size_at = self._links_at = 0.0
 
-    def is_waiting(self, copy: Copy, view: View) -> bool:
+    def poll_device(self, copy: Copy, view: View) -> bool:
         """Return whether the backing device seems to hang, and tell the fence-peer handler."""
         now, counters = self._clock.now(), copy.counters()
         stat = dict(enumerate(numbers_in(f"{copies.SYS}/class/block/{copy.kernel_name()}/stat")))
@@ -60,11 +60,11 @@ class Monitor:
         elif progress != self._progress or self._waiting_since > now:
             self._waiting_since = now
         self._progress = progress
-        if is_waiting := now >= self._waiting_since + SUSPECT_S:
+        if is_stalled := now >= self._waiting_since + SUSPECT_S:
             copy.mark("stalled")
         else:
             copy.unmark("stalled")
-        return is_waiting
+        return is_stalled
 
     def guard_resync(self, copy: Copy, view: View) -> None:
         """After the source of a resync has failed, pause replication until all of its device is

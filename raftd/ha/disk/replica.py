@@ -38,7 +38,7 @@ GRACE_S = 5.0
 """A stop waits this long for a freeze to end normally."""
 FENCE_AGAIN_S = 10.0
 """How long a freeze lasts before fencing is retried. The previous handler has timed out by then."""
-RETRY_S, LONGEST_RETRY_S = 5.0, 600.0
+RETRY_S, MAX_RETRY_S = 5.0, 600.0
 CHECK_S = 30.0
 """How often DRBD's options and the user ids are checked."""
 TTL_S = 20.0
@@ -91,14 +91,14 @@ class Replica:
             record = self._store.decide(copy, rules.relist)[1]
             self._disk = Disk(record, {}, self._store.cluster)
             listing = self._disk.listing(copy.node)
-        view, is_waiting = copy.read_view(), False
+        view, is_stalled = copy.read_view(), False
         with self._trying("watch the backing device"):
-            is_waiting = self._monitor.is_waiting(copy, view)
+            is_stalled = self._monitor.poll_device(copy, view)
             self._monitor.guard_resync(copy, view)
         with self._trying("change DRBD's state"):
             # A list from before a promotion must not stop the new primary. On a device that hangs,
             # a repair would block this daemon, and a forced detach could crash the kernel.
-            if view.primary == was_primary and not is_waiting:
+            if view.primary == was_primary and not is_stalled:
                 self._repair(listing, view)
                 if not copy.stable_device and view.disk != rules.DISKLESS and not view.frozen:
                     self._upgrade()
@@ -122,11 +122,12 @@ class Replica:
         try:
             yield
         except (Failure, OSError) as error:
-            if self._is_due(what, 60) or self._errors.get(what) != str(error):
+            if self._take_turn(what, 60) or self._errors.get(what) != str(error):
                 self._host.log(f"<4>cannot {what}: {error}")
             self._errors[what] = str(error)
 
-    def _is_due(self, task: object, interval_s: float) -> bool:
+    def _take_turn(self, task: object, interval_s: float) -> bool:
+        """Return whether a task is due, and if so, schedule its next run."""
         if is_due := self._clock.now() >= self._due.get(task, 0.0):
             self._due[task] = self._clock.now() + interval_s
         return is_due
@@ -161,15 +162,15 @@ class Replica:
             drbd.down()
             # Each failure of an unreliable disk stalls the primary, so retries back off.
             is_repeated = now < self._due.get(Repair.ATTACH, -math.inf) + 60
-            self._backoff_s = min(2 * self._backoff_s, LONGEST_RETRY_S) if is_repeated else RETRY_S
+            self._backoff_s = min(2 * self._backoff_s, MAX_RETRY_S) if is_repeated else RETRY_S
             self._due[Repair.ATTACH] = now + self._backoff_s
-        elif repair is Repair.ATTACH and self._is_due(repair, RETRY_S):
+        elif repair is Repair.ATTACH and self._take_turn(repair, RETRY_S):
             drbd.up()
-        elif repair is Repair.CONNECT and self._is_due(repair, RETRY_S):
+        elif repair is Repair.CONNECT and self._take_turn(repair, RETRY_S):
             is_listed = listing is not None and listing.me
             if not (copy.is_resync_paused() if is_listed else copy.is_marked("diverged")):
                 drbd.adm("connect")
-        elif now >= self._frozen_at + FENCE_AGAIN_S and self._is_due(repair, FENCE_AGAIN_S):
+        elif now >= self._frozen_at + FENCE_AGAIN_S and self._take_turn(repair, FENCE_AGAIN_S):
             if view.link == rules.STANDALONE:
                 drbd.adm("connect")
             drbd.disconnect()
@@ -212,11 +213,11 @@ class Replica:
     def _examine(self) -> None:
         copy, report, owners = self._copy, self._report, self._disk.record.owners
         view = copy.read_view()
-        if self._is_due("check", RETRY_S if report.problem else CHECK_S) and not view.frozen:
+        if self._take_turn("check", RETRY_S if report.problem else CHECK_S) and not view.frozen:
             report = report._replace(problem=Drbd(copy).problem(), ids=())
         if len(report.ids) != len(owners):
             report = report._replace(ids=tuple(map(_id_of, owners)))
-        if self._is_due("progress", RETRY_S) or view != report.view:
+        if self._take_turn("progress", RETRY_S) or view != report.view:
             report = report._replace(percent=copy.resync_percent(), size_bytes=copy.size_bytes())
         diverged = copy.is_marked("diverged")
         device = copy.device if is_same(copy.device, copy.path) else copy.path
@@ -229,7 +230,7 @@ class Replica:
     def _examine_nfs(self) -> None:
         nfs.watch(self._copy)
         interval_s = RETRY_S if self._report.nfs_problem else CHECK_S
-        if self._is_due("nfs", interval_s) and not self._copy.read_view().frozen:
+        if self._take_turn("nfs", interval_s) and not self._copy.read_view().frozen:
             problem, identity = nfs_review.review(self._copy)
             self._report = self._report._replace(nfs_problem=problem, nfs_identity=identity)
 
@@ -248,7 +249,7 @@ class Replica:
         try:
             if not self._lease:
                 self._lease = store.call(f"{LEASES}.Grant", ttl_ms=int(TTL_S * 1000))["lease"]
-            elif self._is_due("renew", IDLE_S):
+            elif self._take_turn("renew", IDLE_S):
                 store.call(f"{LEASES}.KeepAlive", lease=self._lease)
             if self._report != self._published:
                 key, value = store.report_key(self._copy.node), disks.encode(self._report).encode()

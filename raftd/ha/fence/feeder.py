@@ -46,7 +46,7 @@ class WatchdogFeeder:
         self._device = device
         self._files = files
         self._now = now
-        self.said = b""
+        self.published = b""
         """The state last published to the agents: READY, STOPPING, or empty."""
         self.late: frozenset[str] = frozenset()
         """The sets that had not stopped at the last turn, although their kill time had passed."""
@@ -54,7 +54,7 @@ class WatchdogFeeder:
     def turn(self, *, must_end: bool) -> bool:
         """Check the deadlines, and feed the watchdog if that is safe.
 
-        Return False after disarming the watchdog, which happens if `must_exit` is set and no fenced
+        Return False after disarming the watchdog, which happens if `must_end` is set and no fenced
         set is left. Raises UnusableWatchdog, OSError, ValueError."""
         if must_end:  # first, so that no agent begins to fence after the files were read
             self._publish_state(STOPPING)
@@ -79,6 +79,6 @@ class WatchdogFeeder:
         return True
 
     def _publish_state(self, word: bytes) -> None:
-        if word != self.said:
+        if word != self.published:
             self._files.publish_state(word)
-            self.said = word
+            self.published = word

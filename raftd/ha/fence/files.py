@@ -64,7 +64,7 @@ class FenceFiles:
         noted = numbers_in(f"{self._saved}/{self._name}.reset") if is_first_since_boot else []
         return next(iter(noted), 0)
 
-    def forget_reset(self) -> None:
+    def clear_reset(self) -> None:
         if not self.is_fenced():  # otherwise the file may record a new, imminent reset
             with suppress(OSError):
                 remove(f"{self._saved}/{self._name}.reset")
@@ -105,7 +105,7 @@ class WatchdogFiles:
                     found[entry.removesuffix(".fence")] = min(times, default=math.inf)
         return found
 
-    def note_reset(self, late: Collection[str], saved: Collection[str]) -> None:
+    def record_reset(self, late: Collection[str], saved: Collection[str]) -> None:
         """Record that a reset is imminent because of the `late` sets, and clear the `saved` sets.
 
         This blocks until the change is on disk. Raises OSError."""

@@ -42,7 +42,7 @@ def main(argv: Sequence[str], top: str = "") -> int:
                 "another raftd-fence@ service is running: use only one per host"
             ) from None
         load(argv[0], top)
-        _keep(Device(argv[0], top), files)
+        _run(Device(argv[0], top), files)
     except UnusableWatchdog as problem:
         print(f"<3>{problem}", file=sys.stderr)
         return problem.code
@@ -52,12 +52,12 @@ def main(argv: Sequence[str], top: str = "") -> int:
     return ExitCode.OK
 
 
-def _keep(device: Device, files: WatchdogFiles) -> None:
+def _run(device: Device, files: WatchdogFiles) -> None:
     feeder = WatchdogFeeder(device, files, lambda: time.clock_gettime(time.CLOCK_BOOTTIME))
     _begin(feeder)
     changes: SimpleQueue[frozenset[str]] = SimpleQueue()
     threading.stack_size(_STACK_BYTES)
-    threading.Thread(target=_note, args=(changes, files), daemon=True).start()
+    threading.Thread(target=_record_resets, args=(changes, files), daemon=True).start()
     _avoid_delays()
     with suppress(OSError):
         notify(f"READY=1\nSTATUS=feeding the watchdog {device.path}", TURN_S)
@@ -100,7 +100,7 @@ def _avoid_delays() -> None:
         threading.Thread(target=lock, daemon=True).start()  # it waits for the disk
 
 
-def _note(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:
+def _record_resets(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:
     """Record and log imminent resets. Runs in its own thread: the journal and the disk may hang."""
     before = frozenset[str]()
     while True:
@@ -108,7 +108,7 @@ def _note(changes: SimpleQueue[frozenset[str]], files: WatchdogFiles) -> None:
         names = " and ".join(sorted(late))
         line = f"<2>{names} has not stopped: the watchdog is about to reset this host"
         with suppress(OSError):
-            files.note_reset(late - before, before - late)
+            files.record_reset(late - before, before - late)
         with suppress(OSError):
             print(line if late else "<4>the reset has been averted", file=sys.stderr, flush=True)
         before = late

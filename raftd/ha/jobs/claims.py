@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_PATIENCE_S = 30.0
+_MAX_RETRY_S = 30.0
 _PAUSE_S = 0.25
 _SKEW_MS = 5000
 """The leader's clock is ignored if it differs from the majority's time by more than this."""
-_PASSING = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
+_TRANSIENT = {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN}
 """Transient errors, which clear soon after a boot, an election or a restart of raftd."""
 
 
@@ -55,7 +55,7 @@ class Job:
         self._name = name
         self._every_ms = every_ms
         own = session.timeout
-        self._patience = min(_PATIENCE_S, every_ms / 10_000) if own is None else own
+        self._retry_s = min(_MAX_RETRY_S, every_ms / 10_000) if own is None else own
 
     def claim(self, run: str, *, retries: int = 0, waits: bool = False) -> Run | None:
         """Claim the next run under the unique ID `run`.
@@ -88,7 +88,7 @@ class Job:
                 if self._replace(last, record):
                     return None
 
-        return self._patiently(attempt)
+        return self._with_retries(attempt)
 
     def end(self, run: str, result: str) -> None:
         """Record the result of the run whose ID begins with `run`, unless a newer run exists."""
@@ -99,16 +99,16 @@ class Job:
                 record = {"run": last.id, "every_ms": last.every_ms, "started_ms": last.started_ms}
                 self._replace(last, record | _period(last, last.retry) | {"result": result})
 
-        self._patiently(attempt)
+        self._with_retries(attempt)
 
-    def _patiently(self, attempt: Callable[[], T]) -> T:
-        end = time.monotonic() + self._patience
+    def _with_retries(self, attempt: Callable[[], T]) -> T:
+        end = time.monotonic() + self._retry_s
         while True:
             self._session.timeout = max(_PAUSE_S, end - time.monotonic())
             try:
                 return attempt()
             except Failure as failure:
-                if failure.code not in _PASSING or time.monotonic() + _PAUSE_S >= end:
+                if failure.code not in _TRANSIENT or time.monotonic() + _PAUSE_S >= end:
                     raise
             finally:
                 self._session.close()

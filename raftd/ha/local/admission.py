@@ -39,7 +39,7 @@ class Verdict(NamedTuple):
     refusal: Failure | None = None
     can_continue: bool = False
     """The start guard keeps the set safe despite the refusal, so a holder need not stop the set."""
-    strays: Sequence[SetUnit] = ()
+    shared_units: Sequence[SetUnit] = ()
     """The units that also belong to another set, which is not running here. An agent that refuses
     its set must stop these too."""
     at_boot: str = ""
@@ -90,12 +90,12 @@ def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False)
         own = [] if name in shared else [each for each in members if each.name not in shared]
         idle = {unit for unit, owner in shared.items() if graph[owner].has_ended}
         refusal = _refused(_overlap(graph, name, *next(iter(shared.items()))))
-        return Verdict(own, refusal, strays=[each for each in members if each.name in idle])
+        return Verdict(own, refusal, shared_units=[each for each in members if each.name in idle])
     try:
         check_loaded(name, graph[name].load)
     except Failure as failure:
         return Verdict(members, failure, can_continue=True)
-    if (message := _left_behind(graph, [each.name for each in members])) is not None:
+    if (message := _unbound_units_refusal(graph, [each.name for each in members])) is not None:
         return Verdict(members, _refused(message))
     if (enabled := _enabled(graph, members)) is not None:
         warning, message = enabled
@@ -107,7 +107,7 @@ def _refused(message: str) -> Failure:
     return Failure(message, ExitCode.REFUSED)
 
 
-def _then(name: str) -> str:
+def _restart_advice(name: str) -> str:
     return f"and then `systemctl start {service_for(name)}`"
 
 
@@ -119,7 +119,7 @@ def _not_electable(graph: Graph, name: str) -> str | None:
             f" `systemctl disable --now {service_for(name)} {real}` and"
             f" `systemctl enable --now {service_for(real)}`"
         )
-    if unit.ends_by_itself:
+    if unit.may_exit:
         return (
             f"{name} exits when its work is done (Type=oneshot), so it would restart endlessly. To"
             f" run it once for all hosts, use `raftctl once --install {name} --every TIME`"
@@ -145,7 +145,7 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
         return (
             f"the set of {name} includes {shared}, but {service_for(other)} would give it to"
             f" another host: run `systemctl disable --now {service_for(other)}` on all hosts,"
-            f" {_then(name)}"
+            f" {_restart_advice(name)}"
         )
     if graph[f"{AGENT}{name.removesuffix('.service')}.service"].is_active:
         name, other = sorted((name, other))  # both run, and must get the same advice
@@ -157,7 +157,7 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
     )
 
 
-def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
+def _unbound_units_refusal(graph: Graph, members: Sequence[str]) -> str | None:
     """Return a refusal if an elected target starts units that would not stop with it."""
     root = members[0]
     if not root.endswith(".target"):
@@ -178,7 +178,7 @@ def _left_behind(graph: Graph, members: Sequence[str]) -> str | None:
     return (
         f"{root} starts {' and '.join(sorted(loose))}, which would stay behind when it moves: add"
         f" PartOf={root} under [Unit] with {edits} (or enable what may run on every host),"
-        f" {_then(root)}"
+        f" {_restart_advice(root)}"
     )
 
 
@@ -198,7 +198,7 @@ def _enabled(graph: Graph, members: Sequence[SetUnit]) -> tuple[str, str] | None
     listed = " and ".join(enabled)
     return (
         f"{listed} {'are' if enabled[1:] else 'is'} enabled, {_UNGUARDED}: {steps}",
-        f"each host would start {listed} at boot: run {steps}, {_then(root)}",
+        f"each host would start {listed} at boot: run {steps}, {_restart_advice(root)}",
     )
 
 
@@ -232,7 +232,7 @@ def _wrapped(name: str, wrapper: str) -> tuple[str, str]:
             f"{wrapper} starts {name} on each host:"
             f" `echo manual >/etc/postgresql/{cluster}/start.conf`, `systemctl daemon-reload`"
         )
-        return message, f"{message}, {_then(name)}"
+        return message, f"{message}, {_restart_advice(name)}"
     message = (
         f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
         f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"

@@ -12,7 +12,7 @@ import warnings  # noqa: F401 - os.execvp would import it in each child
 from collections.abc import Callable
 from contextlib import suppress
 
-_MOST_BYTES = 1 << 24
+_MAX_BYTES = 1 << 24
 _killed: list[int] = []
 """Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
 
@@ -132,6 +132,6 @@ def _file_in_memory() -> int:
 
 
 def _read_and_close(file: int) -> str:
-    data = os.pread(file, min(os.fstat(file).st_size, _MOST_BYTES), 0)
+    data = os.pread(file, min(os.fstat(file).st_size, _MAX_BYTES), 0)
     os.close(file)
     return data.decode(errors="replace")

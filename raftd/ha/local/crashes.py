@@ -27,7 +27,7 @@ SETTLE_S = 1.0
 TIMEOUT_S = 20.0
 RECENT_S = 30.0
 """A crash loop counts only for this long after its last crash, so a recovered set does not move."""
-_MOST_MESSAGES = 1000
+_MAX_MESSAGES = 1000
 
 
 class Crashes:
@@ -59,7 +59,7 @@ class Crashes:
 
         `invocations` must change whenever one of the `units` starts or stops."""
         now = self._host.now()
-        if self._limit.most and self._invocations not in (None, invocations):
+        if self._limit.max_crashes and self._invocations not in (None, invocations):
             self._due = min(self._due, now + SETTLE_S)
         self._invocations = invocations
         if self._query is None and now >= self._due:
@@ -86,7 +86,7 @@ class JournalQuery:
 
     def __call__(self) -> None:
         words = (
-            *("journalctl", "--quiet", "--boot", "--output=json", f"--lines={_MOST_MESSAGES}"),
+            *("journalctl", "--quiet", "--boot", "--output=json", f"--lines={_MAX_MESSAGES}"),
             *("--output-fields=MESSAGE_ID,INVOCATION_ID", f"--since=-{self.since_s:.3f}s"),
             *("_PID=1", f"MESSAGE_ID={FAILED}", f"MESSAGE_ID={RESTARTED}"),
             *(f"UNIT={each}" for each in self.units),

@@ -220,7 +220,7 @@ class Files(FenceFiles):
         """Return the elected units of this host whose sets contain `unit`."""
         return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
 
-    def follow_set(self, members: Sequence[SetUnit]) -> None:
+    def update_members(self, members: Sequence[SetUnit]) -> None:
         """Publish the deadline to the addresses among these members, from the next `save_lease`."""
         former, self._addresses = self._addresses, _addresses_in(members)
         self._unlink(former - self._addresses)
@@ -278,7 +278,7 @@ class Files(FenceFiles):
 
     # ---- files that other programs have put on this host
 
-    def lacks(self, program: str, elsewhere: Sequence[str]) -> bool:
+    def is_missing(self, program: str, elsewhere: Sequence[str]) -> bool:
         """Return whether a unit's program is certainly missing. Nothing is assumed about the
         directories in `elsewhere`, whose content may be different when the unit starts."""
         paths = [program] if program.startswith("/") else [f"{d}/{program}" for d in _PROGRAMS]
@@ -301,7 +301,7 @@ class Files(FenceFiles):
         found = mounts() if os.path.exists(f"{self._top}/proc/drbd") else []
         return [path for device, path in found if device.startswith(f"{DRBD_MAJOR}:")]
 
-    def rivals(self, ip: str) -> list[str]:
+    def conflicts(self, ip: str) -> list[str]:
         """Return the MAC addresses of other devices that use `ip`: see raftd.ha.address.main."""
         with suppress(OSError):  # the user raftd writes the file
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK

@@ -30,7 +30,7 @@ WATCHDOG_S = 8.0
 _STOP = {signal.SIGTERM, signal.SIGINT}
 _SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP, signal.SIGURG}
 _FENCED_NICENESS = -15
-_FLUSH_S, _SETTLE_S = 1.0, 0.02
+_FLUSH_S, _JOIN_S = 1.0, 0.02
 _STATUS_LENGTH = 1000
 """systemd ignores a notification of more than 4 KiB."""
 _SCRIPT_BYTES = 1 << 16
@@ -59,7 +59,7 @@ class Host:
         self._fed = 0.0
         """When systemd's watchdog was last fed."""
         self._watchdog_s = 0.0
-        self._told = self._systemctl_error = ""
+        self._last_status = self._systemctl_error = ""
         self._notifier = Notifier()
         self._status = self._watchdog = ""
         """The two parts of each notification."""
@@ -74,11 +74,11 @@ class Host:
     users_of = staticmethod(users_of)
     settings = staticmethod(load)
 
-    def settle(self) -> bool:
+    def join_threads(self) -> bool:
         """Wait briefly for the other threads, and return whether they are idle. An exec would wait
         for a thread that cannot be killed."""
         workers = [self._log, *(each.worker for each in (self.etc, self.programs, self.proc))]
-        return all(each.join(_SETTLE_S) for each in workers)
+        return all(each.join(_JOIN_S) for each in workers)
 
     def raise_priority(self) -> None:
         """Raise the agent's priority, so that even on a busy host it can confirm a stop before the
@@ -107,8 +107,8 @@ class Host:
 
     def report_status(self, status: str) -> None:
         """Show a status in `systemctl status` and log it, unless it is unchanged."""
-        if status != self._told:
-            self._told = status
+        if status != self._last_status:
+            self._last_status = status
             self.status(status)
             self.log(status)
 
@@ -119,7 +119,7 @@ class Host:
     def log(self, line: str) -> None:
         self._log.write(line)
 
-    def begin(self, *words: str) -> Command:
+    def start_systemctl(self, *words: str) -> Command:
         """Start systemctl with these arguments, without waiting for it."""
         return SystemctlCommand(words, self._log_systemctl)
 
@@ -175,7 +175,9 @@ class Host:
         if unit in self._killers and self._killers[unit].has_exited():
             self._killers.pop(unit).close()
         if unit not in self._killers:
-            self._killers[unit] = self.begin("kill", "--kill-whom=all", "--signal=KILL", unit)
+            self._killers[unit] = self.start_systemctl(
+                "kill", "--kill-whom=all", "--signal=KILL", unit
+            )
 
     def link_problem(self, unit: str) -> str:
         """Return why the address of this unit cannot be added now, or an empty string."""

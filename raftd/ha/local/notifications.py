@@ -17,7 +17,7 @@ from raftd.ha.local.settings import Settings
 from raftd.workloads.services import fields
 
 START, STOP = "start", "stop"
-_MOST_PENDING = 6
+_MAX_PENDING = 6
 """Beyond this, a new event and the one before it cancel each other."""
 
 
@@ -58,7 +58,7 @@ class Notifications:
     def is_busy(self) -> bool:
         return bool(self._state.pending)
 
-    def forget_failure(self) -> None:
+    def clear_failure(self) -> None:
         if self.failure:
             self._update(self._state._replace(failure=""))
 
@@ -67,7 +67,7 @@ class Notifications:
         old = self._state
         new = old._replace(last=event, node=node or old.node)
         if event != old.last:
-            is_full = len(old.pending) >= _MOST_PENDING
+            is_full = len(old.pending) >= _MAX_PENDING
             new = new._replace(pending=old.pending[:-1] if is_full else (*old.pending, event))
         if self._settings.notify and new != old:
             self._update(new)

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from raftd.ha.local.command import execute_shell
 from raftd.ha.local.settings import CheckSettings
 
-_LONGEST_LINE = 65_536
+_MAX_LINE_BYTES = 65_536
 
 
 def probe(settings: CheckSettings, *, keeps_stdout: bool = True) -> Callable[[], object]:
@@ -55,12 +55,12 @@ def _http_probe(target: str, *, verify: bool) -> Callable[[], None]:
 def _status(response: BinaryIO) -> int:
     """Return the status of the first response that is not informational. Raises OSError."""
     while True:
-        words = response.readline(_LONGEST_LINE).split()
+        words = response.readline(_MAX_LINE_BYTES).split()
         if len(words) < 2 or not words[0].startswith(b"HTTP/") or not words[1].isdigit():
             raise OSError("the response is not HTTP" if words else "the server sent no response")
         if not 100 <= (status := int(words[1])) < 200:
             return status
-        while response.readline(_LONGEST_LINE).strip():
+        while response.readline(_MAX_LINE_BYTES).strip():
             pass
 
 

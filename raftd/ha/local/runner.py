@@ -17,14 +17,14 @@ from raftd.ha.systemd.unit_set import (
     SetUnit,
     comparable,
     external_slices,
-    further_locks,
     is_replicated,
     mount_users,
+    other_locks,
 )
 
-UNSEEN_S = 60.0
+FULL_QUERY_S = 60.0
 """How often systemd is queried even if neither a file nor the list of units shows a change."""
-FOLLOW_S = 2.0
+ESCAPE_SCAN_S = 2.0
 """How often the agent looks for processes that have left their control group."""
 HELPER_S = 2.0
 """A part that exits cleanly within this time after the start, while the elected service has
@@ -42,7 +42,7 @@ class Runner:
         self.systemctl = Systemctl(host)
         self._saved = SetFiles(host, files)
         self.members = self._saved.members
-        self.further_locks = further_locks(self.members)
+        self.other_locks = other_locks(self.members)
         """The locks that the set needs in addition to the lock of its elected unit."""
         self.external = ExternalWorkloads(name, host)
         self.units: dict[str, Unit] = {}
@@ -53,18 +53,18 @@ class Runner:
         """`Files.generation` when the set was last discovered. None forces a new discovery."""
         self._guards: set[str] | None = None
         """The units that need a start guard: the members, and other users of their mounts."""
-        self._follow_at = 0.0
+        self._scan_at = 0.0
         self._started: set[str] = set()
-        """The template instances that were running on this host at the last `is_outdated`."""
+        """The template instances that were running on this host at the last `poll_changes`."""
         self.invocations: list[str] = []
         """The invocation ID of each member, as of the last `watch`."""
-        self._ask_at = 0.0
+        self._query_at = 0.0
         self._since: dict[str, str] = {}
         """The start time of each unit that must run, as of the last `watch`. It is kept apart from
         `units`, so that `refresh` cannot hide a restart."""
         self._was_active: set[str] = set()
         """The units that have been seen active since the last `start`."""
-        self._was_sound: set[str] = set()
+        self._was_not_failed: set[str] = set()
         """The units that have been seen in a state other than "failed" since the last `start`."""
         self._helpers: set[str] = set()
         """The parts that exited cleanly right after the start: see HELPER_S."""
@@ -79,7 +79,7 @@ class Runner:
 
     # ---- what belongs to the set
 
-    def is_outdated(self) -> bool:
+    def poll_changes(self) -> bool:
         """Return whether the set must be rediscovered, because systemd was reloaded, has started an
         instance of a template for parts, or has stopped a former member, or because a disk that
         hung responds again."""
@@ -89,7 +89,7 @@ class Runner:
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
             self.generation = None
         has_left = any(self.units[each.name].has_ended for each in self._former)
-        can_catch_up = self._saved.is_behind and not self._host.etc.is_busy
+        can_catch_up = self._saved.has_timed_out and not self._host.etc.is_busy
         return has_left or can_catch_up or self._files.generation() != self.generation
 
     def refresh(self, wait: Wait) -> Verdict:
@@ -113,14 +113,14 @@ class Runner:
         self.comparable = comparable(graph, members)
         names = {each.name for each in members}
         if is_first:
-            members = [*members, *verdict.strays]
+            members = [*members, *verdict.shared_units]
         units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
-        self.members, self.further_locks = members, further_locks(members)
+        self.members, self.other_locks = members, other_locks(members)
         guards = names.union(users)
-        self._take(units)
+        self._set_units(units)
         self._host.forget(self.units)
-        self.generation, self._ask_at, self._former = generation, 0.0, former
-        if guards != self._guards and not saved.is_behind:
+        self.generation, self._query_at, self._former = generation, 0.0, former
+        if guards != self._guards and not saved.has_timed_out:
             self._guards = guards
             if guards != files.guarded():
                 self.systemctl.run(wait, "daemon-reload")
@@ -140,7 +140,7 @@ class Runner:
 
     def has_lost_a_mount(self, wait: Wait) -> bool:
         """Return whether no member requires one of the mounts any more. systemd reads the edited
-        file of an inactive unit even without a reload, so `is_outdated` cannot tell."""
+        file of an inactive unit even without a reload, so `poll_changes` cannot tell."""
         self.update(wait)
         started = [each for each in self.members if each.starts]
         pulled = {name for each in started for name in self._pulls(each)}
@@ -185,9 +185,9 @@ class Runner:
         needed = [each.name for each in self.members if self._must_run(each)]
         return [n for n in needed if self.units[n].has_ended and n not in self._was_active]
 
-    def left(self) -> list[str]:
+    def remaining(self) -> list[str]:
         """Return the members that have not stopped, or have left processes behind."""
-        return [each.name for each in self.members if self.is_left(each)]
+        return [each.name for each in self.members if self.is_remaining(each)]
 
     @property
     def is_unchanged(self) -> bool:
@@ -202,7 +202,7 @@ class Runner:
 
     def start(self, wait: Wait) -> None:
         """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
-        self._was_active, self._was_sound, self._helpers = set(), set(), set()
+        self._was_active, self._was_not_failed, self._helpers = set(), set(), set()
         if any(each.state_with_job for each in self.units.values()):
             self.update(wait)  # the guard may have skipped that job since
         self.external.prepare_start(self.units)
@@ -215,7 +215,7 @@ class Runner:
         else:
             needed = [each.name for each in self.members if self._must_run(each)]
             names = [name for name in needed if self.units[name].has_ended]
-        self._ask_at = 0.0
+        self._query_at = 0.0
         if names:
             self.systemctl.run(wait, "start", "--", *names)
         self._started_at = self._host.now()
@@ -223,16 +223,16 @@ class Runner:
     def _pulls(self, member: SetUnit) -> tuple[str, ...]:
         return self.units[member.name].pulls
 
-    def watch(self, wait: Wait, *, asks: bool = False) -> bool:
+    def watch(self, wait: Wait, *, force: bool = False) -> bool:
         """Update `units`. Return True if a unit that must run was started or stopped."""
-        if self._host.now() >= self._follow_at:
-            self._follow_at = self._host.now() + FOLLOW_S
+        if self._host.now() >= self._scan_at:
+            self._scan_at = self._host.now() + ESCAPE_SCAN_S
             for each in self.members:
                 self._host.escaped(each.name, each.group)
         invocations = [self._files.invocation(each.name) for each in self.members]
         gone = [name for name in self.units if name in self._daemons and self.is_empty(name)]
-        asks |= any(self.units[name].is_active for name in gone)
-        if not asks and invocations == self.invocations and self._host.now() < self._ask_at:
+        force |= any(self.units[name].is_active for name in gone)
+        if not force and invocations == self.invocations and self._host.now() < self._query_at:
             return False
         before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
         self.update(wait)
@@ -243,8 +243,10 @@ class Runner:
         self.invocations = invocations
         self.failed_jobs = tuple(each.name for each in self.members if self._is_failed_job(each))
         self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
-        self._was_sound.update(name for name, unit in self.units.items() if unit.state != "failed")
-        self._ask_at = self._host.now() + (CHANGING_S if self.is_changing else UNSEEN_S)
+        self._was_not_failed.update(
+            name for name, unit in self.units.items() if unit.state != "failed"
+        )
+        self._query_at = self._host.now() + (CHANGING_S if self.is_changing else FULL_QUERY_S)
         needed = [each.name for each in self.members if self._must_run(each)]
         seen, self._since = self._since, {name: self.units[name].since for name in needed}
         return any(seen.get(name, before[name].since) != self._since[name] for name in needed)
@@ -285,7 +287,7 @@ class Runner:
         how = self.units[name].how_stopped(was_active=name in self._was_active)
         return how if name == self._name else f"has failed ({name} {how})"
 
-    def failed_dependency(self, wait: Wait) -> str:
+    def find_failed_dependency(self, wait: Wait) -> str:
         """Describe the unit outside the set that has prevented the start, if there is one."""
         return failed_dependency(self.known_graph(wait), [m.name for m in self.members if m.starts])
 
@@ -296,17 +298,17 @@ class Runner:
         # A unit that has joined a running set starts with it only the next time.
         was_started = member.starts and not was_up
         if unit.state == "failed" and member.role != "triggered" and not unit.was_skipped:
-            return was_started or member.name in self._was_sound
+            return was_started or member.name in self._was_not_failed
         was_started |= member.name in self._was_active
         return unit.has_ended and was_started and self._must_run(member)
 
     def _must_run(self, member: SetUnit) -> bool:
         unit = self.units[member.name]
-        may_end = unit.ends_by_itself or unit.was_skipped or bool(unit.triggered_by)
+        may_end = unit.may_exit or unit.was_skipped or bool(unit.triggered_by)
         may_end |= member.name in self._helpers
         return member.name == self._name or (member.starts and not may_end)
 
-    def is_left(self, member: SetUnit) -> bool:
+    def is_remaining(self, member: SetUnit) -> bool:
         has_ended = self.units[member.name].has_ended
         return not has_ended or self.has_processes(member.name, member.group)
 
@@ -330,9 +332,9 @@ class Runner:
 
     def update(self, wait: Wait) -> None:
         names = [each.name for each in self.members] or [self._name]
-        self._take(dict(zip(names, self.systemctl.show(names, wait), strict=True)))
+        self._set_units(dict(zip(names, self.systemctl.show(names, wait), strict=True)))
 
-    def _take(self, units: dict[str, Unit]) -> None:
+    def _set_units(self, units: dict[str, Unit]) -> None:
         self.units = units
         # systemd reports the control group only of a running unit. Until then, it is a guess.
         running = {name: unit.group for name, unit in units.items() if unit.pids or unit.is_active}

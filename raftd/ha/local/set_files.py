@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from raftd.ha.base.background import PATIENCE_S
+from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.systemctl import Wait
@@ -26,7 +26,7 @@ class SetFiles:
         self.is_enabled = False
         self._generation: int | None = None
         """`Files.generation` when `hints` was read."""
-        self.is_behind = False
+        self.has_timed_out = False
         """The last `read`, or the `save` after it, did not finish in time."""
 
     def read(self, wait: Wait, generation: int) -> None:
@@ -42,11 +42,11 @@ class SetFiles:
                         files.is_enabled(),
                     ),
                     wait,
-                    math.inf if self._generation is None else PATIENCE_S,
+                    math.inf if self._generation is None else IO_TIMEOUT_S,
                 )
-                self._generation, self.is_behind = generation, False
+                self._generation, self.has_timed_out = generation, False
             except OSError:
-                self.is_behind = True
+                self.has_timed_out = True
             if self._generation is not None:
                 return
             wait()
@@ -60,10 +60,10 @@ class SetFiles:
             return files.save(members, others)
 
         try:
-            files.follow_set(members)
+            files.update_members(members)
             files.register()
-            return self.is_behind or self._host.etc.call(write, wait)
+            return self.has_timed_out or self._host.etc.call(write, wait)
         except OSError as error:
-            self.is_behind |= isinstance(error, TimeoutError)
+            self.has_timed_out |= isinstance(error, TimeoutError)
             self._host.log(f"cannot save the set, so its start guards may be outdated: {error}")
             return True

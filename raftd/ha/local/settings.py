@@ -40,9 +40,9 @@ _EXAMPLES = {
     "http": "http://localhost/",
     "notify": "/usr/local/bin/on-failover",
 }
-_FENCED_TTL_S, _LEAST_FENCED_TTL_S = 30.0, 25.0
+_FENCED_TTL_S, _MIN_FENCED_TTL_S = 30.0, 25.0
 _DAY_S = 86_400
-_MOST_CRASHES = 100
+_MAX_CRASHES = 100
 
 
 class CheckSettings(NamedTuple):
@@ -75,9 +75,9 @@ class CheckSettings(NamedTuple):
 
 
 class CrashLimit(NamedTuple):
-    """The set fails over after `most` crashes within `window_s`. A limit of 0 means never."""
+    """The set fails over after `max_crashes` within `window_s`. A limit of 0 means never."""
 
-    most: int = 3
+    max_crashes: int = 3
     window_s: float = 300.0
 
 
@@ -143,7 +143,7 @@ def from_table(table: Mapping[str, Any]) -> Settings:
     _check_names(table, (*NAMES, "check"), "")
     fences = _flag(table, "fence", usual=False)
     ttl_s = _seconds(table, "ttl", _FENCED_TTL_S if fences else SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S)
-    if fences and ttl_s < _LEAST_FENCED_TTL_S:
+    if fences and ttl_s < _MIN_FENCED_TTL_S:
         raise ValueError(f"with fence = true, ttl must be at least 25 seconds, not {ttl_s:g}")
     margins = Margins(ttl_s, fences=fences)
     if "stop_time" in table:
@@ -151,7 +151,7 @@ def from_table(table: Mapping[str, Any]) -> Settings:
     if margins.term_s >= margins.ttl_s:
         raise ValueError(f"stop_time must be well below ttl, which is {margins.ttl_s:g} s")
     crashes = CrashLimit(
-        _count(table, "max_crashes", CrashLimit().most, 0, _MOST_CRASHES),
+        _count(table, "max_crashes", CrashLimit().max_crashes, 0, _MAX_CRASHES),
         _seconds(table, "crash_window", CrashLimit().window_s, 5, _DAY_S),
     )
     check = _check(table["check"]) if "check" in table else None

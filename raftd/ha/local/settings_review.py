@@ -18,7 +18,7 @@ from raftd.ha.local import settings
 from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.ha.systemd.unit import Unit, ip_of
 
-_MOST_FILES = 20
+_MAX_FILES = 20
 _PYTHON = "/usr/bin/python3"
 _SHELL_WORDS = {"!", "{", "if", "elif", "then", "else", "do", "while", "until", "exec", "command"}
 _SLOW_PATTERN = r"\)[*+{]|(?:[*+{?][^*+{?]*){4}"
@@ -31,11 +31,11 @@ def in_effect(chosen: Settings, units: Collection[str]) -> tuple[str, ...]:
     found: dict[str, object] = {
         "ttl": f"{margins.ttl_s:g}s",
         "stop_time": f"{margins.term_s - margins.kill_s:g}s",
-        "max_crashes": crashes.most,
+        "max_crashes": crashes.max_crashes,
         "notify": "command" if chosen.notify else "none",
         "check": check.kind if check else "none",
     }
-    if crashes.most:
+    if crashes.max_crashes:
         found["crash_window"] = f"{crashes.window_s:g}s"
     if chosen.notify:
         found["notify_timeout"] = f"{chosen.notify_timeout_s:g}s"
@@ -52,7 +52,7 @@ def unused_files(elected: Collection[str]) -> tuple[str, ...]:
     used = {f"{name}.toml" for each in elected for name in (each, each.removesuffix(".service"))}
     names = set(names_in(settings.DIRECTORY)) - used
     found = sorted(each for each in names if each.lower().endswith(".toml") and each[0] != ".")
-    return tuple(map(clean, found[:_MOST_FILES]))
+    return tuple(map(clean, found[:_MAX_FILES]))
 
 
 def ignored_file(unit: str) -> str:

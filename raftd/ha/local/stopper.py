@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftd.ha.base.background import PATIENCE_S
+from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
@@ -26,12 +26,12 @@ class Stopper:
         Mounts are stopped last, when no process of the set uses them."""
         runner = self._runner
         self._stop([each for each in runner.members if each.role != "mount"], wait)
-        if runner.is_outdated() or any(map(self._may_change_the_set, runner.members)):
+        if runner.poll_changes() or any(map(self._may_change_the_set, runner.members)):
             runner.refresh(wait)
-        rest = [each for each in runner.members if runner.is_left(each)]
+        rest = [each for each in runner.members if runner.is_remaining(each)]
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
-        return [m.name for m in runner.members if runner.is_left(m) or not self._confirm(m)]
+        return [m.name for m in runner.members if runner.is_remaining(m) or not self._confirm(m)]
 
     def _confirm(self, member: SetUnit) -> bool:
         """Return whether the kernel confirms that nothing is left of a stopped unit."""
@@ -100,11 +100,11 @@ class Stopper:
             if name in runner.external.spared and unit.is_active
         }
 
-    def kill(self, patience_s: float = PATIENCE_S) -> None:
+    def kill(self, timeout_s: float = IO_TIMEOUT_S) -> None:
         """Kill the set's processes. This needs neither systemd nor a container engine.
 
         A mount's umount survives, and so does a stop command that nothing can replace. Services
-        with such a command come last, because examining their processes may take `patience_s`."""
+        with such a command come last, because examining their processes may take `timeout_s`."""
         runner = self._runner
         # The guard does not protect a slice that is still active, and the engine may be about to
         # start a container.
@@ -125,5 +125,5 @@ class Stopper:
             if name in spared:
                 own = self._own.get(name, [] if spared[name] else None)
                 self._host.kill_except_stop_commands(
-                    name, group, own, patience_s, was_empty=spared[name]
+                    name, group, own, timeout_s, was_empty=spared[name]
                 )

@@ -39,7 +39,7 @@ class Systemctl:
 
     def run(self, wait: Wait, *words: str) -> str:
         """Run systemctl with these arguments, and return its output, even if it fails."""
-        command = self._host.begin(*words)
+        command = self._host.start_systemctl(*words)
         try:
             while not command.has_exited():
                 wait()

@@ -24,7 +24,7 @@ from raftd.workloads.disks import SYNCING
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
-PATIENCE_S = 20.0
+TIMEOUT_S = 20.0
 """How long a command waits for an agent to act."""
 _FIRST_PROBE_S = 3.0
 """A new agent publishes `Status.UNFIT` until its first probe has passed."""
@@ -42,7 +42,7 @@ def current_graph(name: str, *, may_reload: bool) -> Graph:
     return Graph(query, Files(name).hints())
 
 
-def polls(seconds: float = PATIENCE_S) -> Iterator[float]:
+def polls(seconds: float = TIMEOUT_S) -> Iterator[float]:
     """Yield the elapsed time at short intervals, for this long."""
     began = time.monotonic()
     while (elapsed_s := time.monotonic() - began) < seconds:
@@ -146,7 +146,7 @@ def try_check(plan: Plan) -> str | None:
         os.environ.update(_AGENT_ENVIRONMENT)
         probe(check)()
 
-    status, output = in_child(work, seconds := min(check.timeout_s, PATIENCE_S))
+    status, output = in_child(work, seconds := min(check.timeout_s, TIMEOUT_S))
     if not status:
         return "" if status == 0 else f"no response in {seconds:g} s"
     return f"exit status {status}" if check.kind == "command" or not output else output.strip()

@@ -15,9 +15,9 @@ from raftd.ha.disk.copy import Copy, load
 from raftd.ha.local import settings
 from raftd.ha.systemd.unit import ADDRESS, elected_name, ip_of, unescaped
 
-_LONGEST_NAME = 200
+_MAX_NAME_LENGTH = 200
 """The names of the agent and its files are longer, and must not exceed 255 bytes."""
-_LONGEST_CHECK = 8000
+_MAX_CHECK_LENGTH = 8000
 _CHECK_OPTIONS = {"http": "--check", "tcp": "--check-tcp", "command": "--check-command"}
 
 
@@ -75,8 +75,8 @@ def with_settings(
         _invalid("specify exactly one of --check, --check-tcp and --check-command")
     for kind, target in given.items():
         option = _CHECK_OPTIONS[kind]
-        if len(target) > _LONGEST_CHECK or re.search("[\ud800-\udfff]", target):
-            _invalid(f"{option} must be UTF-8 text of at most {_LONGEST_CHECK} characters")
+        if len(target) > _MAX_CHECK_LENGTH or re.search("[\ud800-\udfff]", target):
+            _invalid(f"{option} must be UTF-8 text of at most {_MAX_CHECK_LENGTH} characters")
         check: dict[str, Any] = {kind: target}
         if request.is_group or ip_of(request.unit):
             check |= {"interval": "1s", "failures": 2}
@@ -110,7 +110,7 @@ def unit_name(word: str) -> str:
         _invalid(f"{word} is not a service: specify the service that uses it")
     if word.startswith(("raftd-elect@", "raftd-fence@", "raftd-replica@", "raftd-nodes")):
         _invalid(f"{word} belongs to raftd: specify your own service, such as nginx")
-    if len(word) > _LONGEST_NAME or not word.isascii() or word.startswith(("@", ".")):
+    if len(word) > _MAX_NAME_LENGTH or not word.isascii() or word.startswith(("@", ".")):
         _invalid(f"{word[:60]!r} is not a valid unit name: see `systemctl list-unit-files`")
     return elected_name(word)
 

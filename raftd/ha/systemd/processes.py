@@ -17,8 +17,8 @@ from contextlib import suppress
 from raftd.ha.base.background import Background
 from raftd.ha.base.plain_files import names_in, text_of
 
-_MOST_USERS = 3
-_MOST_DESCRIPTORS = 512
+_MAX_USERS = 3
+_MAX_DESCRIPTORS = 512
 """Further escaped processes are found only through their parents and their scopes."""
 _SCOPE_S = 0.01
 _EXEC_S = 2.0
@@ -101,7 +101,7 @@ class Escaped:
         except OSError:
             return os.path.exists(f"/proc/{pid}")
         (exits := select.poll()).register(handle, select.POLLIN)
-        if (is_alive := not exits.poll(0)) and handle < _MOST_DESCRIPTORS:
+        if (is_alive := not exits.poll(0)) and handle < _MAX_DESCRIPTORS:
             self._known[pid] = handle
         else:
             os.close(handle)
@@ -150,7 +150,7 @@ def users_of(directory: str) -> list[str]:
         links = ["cwd", "root", "exe", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
         if any(f"{_target(f'/proc/{pid}/{each}')}/".startswith(f"{directory}/") for each in links):
             found.append(f"{text_of(f'/proc/{pid}/comm').strip()} {pid}")
-        if len(found) == _MOST_USERS:
+        if len(found) == _MAX_USERS:
             break
     return found
 

@@ -13,9 +13,9 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.base.text import clean, cut
 
-PATIENCE_S = 1.0
+TIMEOUT_S = 1.0
 """The timeout for each systemctl or journalctl call."""
-_LONGEST = 160
+_MAX_LENGTH = 160
 _DIRECTORY = "/etc/raftd"
 _BOOTED = "/run/systemd/system"
 """This directory exists if the host runs systemd: see sd_booted(3)."""
@@ -76,7 +76,7 @@ def _configurations() -> list[str]:
 def last_line(unit: str) -> str:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
     lines = _hint("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
-    return cut(clean(lines[0]), _LONGEST, "...")
+    return cut(clean(lines[0]), _MAX_LENGTH, "...")
 
 
 def last_errors(unit: str) -> list[str]:
@@ -87,14 +87,14 @@ def last_errors(unit: str) -> list[str]:
     if not run:
         return []
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
-    said = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
-    return [cut(clean(line), _LONGEST, "...") for line in said.splitlines()]
+    output = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
+    return [cut(clean(line), _MAX_LENGTH, "...") for line in output.splitlines()]
 
 
 def _show(*words: str) -> str:
     """Return the output of `systemctl show`, or nothing on a host without systemd."""
     try:
-        return programs.run("systemctl", "show", *words, timeout_s=PATIENCE_S)
+        return programs.run("systemctl", "show", *words, timeout_s=TIMEOUT_S)
     except ProgramFailed as failure:
         if not os.path.isdir(_BOOTED):  # noqa: PTH112
             return ""
@@ -104,5 +104,5 @@ def _show(*words: str) -> str:
 def _hint(*command: str) -> str:
     """Return a command's output, or nothing if it fails. No decision may depend on the result."""
     with suppress(ProgramFailed):
-        return programs.run(*command, timeout_s=PATIENCE_S)
+        return programs.run(*command, timeout_s=TIMEOUT_S)
     return ""

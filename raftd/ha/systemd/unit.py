@@ -43,7 +43,7 @@ class Unit(NamedTuple):
     """The unit file."""
     group: str = ""
     """The control group. While the unit is stopped, it lacks systemd's escaping underscores."""
-    ends_by_itself: bool = False
+    may_exit: bool = False
     """Type=oneshot without RemainAfterExit=."""
     remains: bool = False
     """The unit stays active without processes."""
@@ -178,7 +178,7 @@ def _unit(block: str) -> Unit:
         is_enabled=found["UnitFileState"] in {"enabled", "enabled-runtime"},
         path=found["FragmentPath"],
         group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
-        ends_by_itself=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
+        may_exit=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
         remains=found["RemainAfterExit"] == "yes",
         forks=found["Type"] == "forking",
         was_skipped=is_unmet or found["Result"] == "exec-condition",

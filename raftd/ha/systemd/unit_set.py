@@ -288,7 +288,7 @@ def _short_name(name: str) -> str:
     return name
 
 
-def further_locks(members: Sequence[SetUnit]) -> tuple[str, ...]:
+def other_locks(members: Sequence[SetUnit]) -> tuple[str, ...]:
     """Return the locks that a set needs in addition to the lock of its elected unit."""
     services = [each.name for each in members if each.name.endswith(".service")]
     roots = {each.name for each in members if each.role == "elected"}

@@ -128,7 +128,7 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
 @pytest.mark.system
 def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\necho $*\n")
-    command = host.begin("show", "app")
+    command = host.start_systemctl("show", "app")
     while not command.has_exited():
         host.pause(1)
     assert command.close() == "show app\n"
@@ -137,7 +137,7 @@ def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
 @pytest.mark.system
 def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\nexec sleep 60\n")
-    command = host.begin("stop", "app")
+    command = host.start_systemctl("stop", "app")
     assert not command.has_exited()
     command.close()
     assert command.has_exited()
@@ -149,11 +149,11 @@ def test_a_command_that_cannot_be_started_says_nothing(
 ) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     for _ in range(3):
-        command = host.begin("show", "app")
+        command = host.start_systemctl("show", "app")
         while not command.has_exited():
             host.pause(0.01)
         assert command.close() == ""
-    while not host.settle():
+    while not host.join_threads():
         pass
     assert capfd.readouterr().out == "systemctl: No such file or directory\n"
 

@@ -109,7 +109,7 @@ def test_a_standby_that_cannot_start_is_none(raftctl, cluster):
 def test_nobody_waits_for_ever_for_a_holder_with_a_full_disk(
     raftctl, daemon, cluster, monkeypatch, words
 ):
-    monkeypatch.setattr(survey, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(survey, "NODE_CHECK_S", 0.0)
     monkeypatch.setattr(cluster, "_move", lambda: None)
     members = [canned.member("node1", problem="its disk is full")]
     daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}

@@ -46,7 +46,7 @@ def files(tmp_path):
     files = real_files(tmp_path)
     assert deadline_in(tmp_path) == math.inf
     files.save(SET, {})
-    files.follow_set(SET)
+    files.update_members(SET)
     files.save_lease(SavedLease(7, 100, SHORT), permits=True)
     return files
 
@@ -94,10 +94,12 @@ def test_an_agent_of_an_earlier_release_sets_no_deadline_even_after_a_downgrade(
 def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):
     refused = real_files(tmp_path, ADDRESS)
     refused.save_lease(SavedLease(0, None, SHORT), permits=False)
-    refused.follow_set([])
+    refused.update_members([])
     refused.retire()
     assert deadline_in(tmp_path) == pytest.approx(99.92)
-    files.follow_set([SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")])
+    files.update_members(
+        [SET[0], SetUnit(r"raftd-address@192.0.2.11-24-br\x2d0.service", "address")]
+    )
     files.save_lease(SavedLease(7, 101, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     assert deadline_in(tmp_path, "192.0.2.11/24/br-0") == pytest.approx(100.92)
@@ -114,7 +116,7 @@ class BothFiles(FakeFiles):
     def __init__(self, machine, top):
         super().__init__(machine)
         self._real = real_files(top)
-        self._real.follow_set(SET)
+        self._real.update_members(SET)
 
     def save_lease(self, memory, **options):
         super().save_lease(memory, **options)
@@ -147,7 +149,7 @@ class AddressProcess(Host):
             while machine.has_address:
                 self.now = machine.world.now
                 assert not self.has_address or self.now < self.expires
-                due = self.maintainer.turn(self.now, has_news=False)
+                due = self.maintainer.turn(self.now, has_events=False)
                 process.sleep(due - self.now, lambda: not machine.has_address)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftd.ha.local import runner
-from raftd.ha.systemd.unit_set import further_locks, is_ip_lock
+from raftd.ha.systemd.unit_set import is_ip_lock, other_locks
 from tests.raftd.ha.agent.elections import make_world
 
 __all__ = ["make_world"]
@@ -12,7 +12,7 @@ NARROW, WIDE = (f"raftd-address@192.0.2.10-{length}.service" for length in (25, 
 
 
 def as_in_an_earlier_release(members):
-    return tuple(each for each in further_locks(members) if not is_ip_lock(each))
+    return tuple(each for each in other_locks(members) if not is_ip_lock(each))
 
 
 def test_an_address_with_two_prefix_lengths_is_on_one_host_and_the_other_says_why(make_world):
@@ -38,7 +38,7 @@ def test_a_set_that_waits_for_an_address_does_not_displace_it_in_an_upgrade(
     old.needs_address = new.needs_address = True
     new.elected = "other.service"
     with monkeypatch.context() as patch:
-        patch.setattr(runner, "further_locks", as_in_an_earlier_release)
+        patch.setattr(runner, "other_locks", as_in_an_earlier_release)
         old.elect()
         world.run(2)
     new.elect()
@@ -52,7 +52,7 @@ def test_an_upgrade_leaves_one_of_two_hosts_that_have_the_same_address(make_worl
     world = make_world("node1", "node2")
     world.most = 2
     with monkeypatch.context() as patch:
-        patch.setattr(runner, "further_locks", as_in_an_earlier_release)
+        patch.setattr(runner, "other_locks", as_in_an_earlier_release)
         for machine, name in zip(world.machines.values(), (NARROW, WIDE), strict=True):
             machine.elected = name
             machine.elect()

@@ -11,7 +11,13 @@ import pytest
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
 from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
-from raftd.ha.address.maintainer import GAPS_S, MOST_REMOVALS, PATIENCE_S, POLL_S, AddressMaintainer
+from raftd.ha.address.maintainer import (
+    GAPS_S,
+    LINK_TIMEOUT_S,
+    MAX_REMOVALS,
+    POLL_S,
+    AddressMaintainer,
+)
 from raftd.ha.address.name import Address
 from raftd.ha.address.neighbours import Neighbours
 
@@ -48,13 +54,13 @@ class Host(Kernel, Neighbours):
         while self.due <= end:
             self.now = max(self.now, self.due)
             assert not self.has_address or self.now < self.expires
-            self.turn(has_news=False)
+            self.turn(has_events=False)
         self.now = end
 
-    def turn(self, *, has_news: bool = True) -> None:
+    def turn(self, *, has_events: bool = True) -> None:
         """Something has happened."""
         began = self.now
-        self.due = self.maintainer.turn(began, has_news=has_news)
+        self.due = self.maintainer.turn(began, has_events=has_events)
         assert self.due > began
 
     def time_left(self) -> float:
@@ -132,7 +138,7 @@ def test_an_address_that_was_removed_is_there_again_at_once_and_announced(host: 
 
 
 def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) -> None:
-    for _ in range(MOST_REMOVALS):
+    for _ in range(MAX_REMOVALS):
         host.has_address = False
         host.turn()
     host.has_address = False
@@ -141,7 +147,7 @@ def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) 
 
 
 def test_an_address_that_is_removed_now_and_then_is_always_added_again(host: Host) -> None:
-    for _ in range(3 * MOST_REMOVALS):
+    for _ in range(3 * MAX_REMOVALS):
         host.run(sum(GAPS_S))
         host.has_address = False
         host.turn()
@@ -153,15 +159,15 @@ def test_an_interface_may_be_down_for_a_moment(host: Host, state: Link | None) -
     host.run(60)
     host.state = state
     host.turn()
-    host.run(PATIENCE_S - 1)
+    host.run(LINK_TIMEOUT_S - 1)
     host.state = UP
     host.announced.clear()
     host.turn()
-    assert host.announced == [60 + PATIENCE_S - 1], "neighbours may have forgotten it"
+    assert host.announced == [60 + LINK_TIMEOUT_S - 1], "neighbours may have forgotten it"
     host.state = state
     host.turn()
     with pytest.raises(AddressError, match=r"cannot assign .* is down"):
-        host.run(PATIENCE_S)
+        host.run(LINK_TIMEOUT_S)
 
 
 def test_an_interface_that_is_down_at_the_start_is_an_error_at_once() -> None:
@@ -216,9 +222,9 @@ def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Ho
         host.claims = {OTHER, OWN}
         host.turn()
         host.run(GAPS_S[-1])
-        assert [*host.maintainer.rivals] == [OTHER]
+        assert [*host.maintainer.conflicts] == [OTHER]
     host.run(6)
-    assert not host.maintainer.rivals
+    assert not host.maintainer.conflicts
 
 
 # ---- the lease's deadline

@@ -323,7 +323,7 @@ class Machine:
             self.process.sleep(self.exec_s)
             assert self.world.now <= self.watchdog_at or self.delay is not float, "watchdog"
             carried, token = eligibility.encode(self.agent.eligibility), self.agent.tenure.token
-            election = self._election(must_end=self.host.must_exit)
+            election = self._election(must_exit=self.host.must_exit)
             self.agent.eligibility, self.agent.tenure.token = eligibility.decode(carried), token
             election.run()
 
@@ -336,9 +336,9 @@ class Machine:
         """What systemd calls if raftctl was killed after `stop_elect`."""
         self.process = Process(self.world, lambda: self._election().finish())
 
-    def _election(self, *, must_end: bool = False) -> Election:
+    def _election(self, *, must_exit: bool = False) -> Election:
         self.agent, self.host = None, FakeHost(self)
-        self.host.must_exit = must_end
+        self.host.must_exit = must_exit
         self.watchdog_at = float("inf")
         queue = Queue(self.elected, None, self.name, self.sockets)
         self.agent = Agent(self.settings, queue, self.host, self.files)

@@ -137,7 +137,7 @@ class ContainerCommand(FakeCommand):
 
 
 class ContainerHost(FakeHost):
-    def begin(self, *words):
+    def start_systemctl(self, *words):
         dawdle(self._machine)
         self._commands.append(ContainerCommand(self._machine, words))
         return self._commands[-1]

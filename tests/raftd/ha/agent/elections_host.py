@@ -120,7 +120,7 @@ class FakeHost(Host):
     def __init__(self, machine):
         self._machine = machine
         self._commands = []
-        self._told = ""
+        self._last_status = ""
         self.must_exit = self.must_reload = False
         self.turns = FakeTurns()
         self._log = FakeWorker()
@@ -178,7 +178,7 @@ class FakeHost(Host):
     def forget(self, kept):
         pass
 
-    def begin(self, *words):
+    def start_systemctl(self, *words):
         dawdle(self._machine)
         self._commands.append(FakeCommand(self._machine, words))
         return self._commands[-1]
@@ -264,11 +264,11 @@ class FakeFiles(Files):
     def reset_ms(self):
         return 0
 
-    def lacks(self, program, elsewhere):
+    def is_missing(self, program, elsewhere):
         use_disk(self._machine)
         return not self._machine.has_program
 
-    def rivals(self, ip):
+    def conflicts(self, ip):
         return []
 
     def save_users(self, users):

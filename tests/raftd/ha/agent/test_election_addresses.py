@@ -73,7 +73,7 @@ def test_each_renewal_is_published_immediately_even_while_a_write_hangs(world, i
     if is_writing:
         world.nodes.freeze_disks(are_frozen=True)
         holder.has_program = False  # the agent must report that
-        holder.files.rivals = lambda _: ["02:00:00:00:00:01"]
+        holder.files.conflicts = lambda _: ["02:00:00:00:00:01"]
     left = []
     for _ in range(500):
         world.run(0.013)
@@ -106,7 +106,7 @@ def test_no_service_stops_while_all_disks_hang(three, margins):
 
 def test_the_link_to_the_leader_is_not_needed(world):
     world.nodes.cluster.network.cut |= {("node1", "node3"), ("node3", "node1")}
-    world["node1"].files.rivals = lambda _: ["02:00:00:00:00:01"]
+    world["node1"].files.conflicts = lambda _: ["02:00:00:00:00:01"]
     world.run(30)
     assert (world["node1"].starts, world.running()) == (1, ["node1"])
 

@@ -133,7 +133,7 @@ def test_a_host_without_a_result_is_not_eligible(three, is_required):
 def test_a_failing_check_is_better_than_a_host_that_cannot_start(three, rest_s):
     world = three(check=OPTIONAL)
     world["node2"].set_link(False)
-    world["node2"].agent.eligibility = Eligibility("has ended", rests_until=world.now + rest_s)
+    world["node2"].agent.eligibility = Eligibility("has ended", retry_at=world.now + rest_s)
     world["node3"].check_status = 1
     world.run(6)
     world["node1"].stop_elect()

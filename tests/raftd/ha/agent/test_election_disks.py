@@ -3,7 +3,7 @@
 import pytest
 
 from raftd.ha.local.admission import validate_set
-from raftd.ha.systemd.unit_set import discover, further_locks
+from raftd.ha.systemd.unit_set import discover, other_locks
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
@@ -21,7 +21,7 @@ FACTS = (f"{APP} pulls a.mount", f"a.mount pulls {DISK}", f"a.mount requires {DI
 def test_a_disk_stays_in_the_set_although_another_unit_uses_it(other):
     members = discover(graph(*FACTS, "b.service pulls a.mount", other), APP)
     assert [each.name for each in members] == [APP, "a.mount", DISK]
-    assert further_locks(members) == (DISK,)
+    assert other_locks(members) == (DISK,)
 
 
 def test_two_sets_cannot_share_a_disk():

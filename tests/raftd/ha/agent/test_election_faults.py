@@ -10,7 +10,7 @@ import pytest
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.states import TRANSITIONS, Event, State
-from raftd.ha.base.background import PATIENCE_S
+from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.margins import Margins
 from raftd.workloads import agents, preferences
 from raftd.workloads.keys import DRAINED, PREFERENCES, report_of
@@ -79,7 +79,7 @@ def test_two_hosts_never_have_an_address_with_the_short_default(three, seed):
         elif machine.process.frozen_until < world.now and machine.files.permits():
             machine.has_service = True
         machine.files.reloads += 1
-        world.run(1.5 + PATIENCE_S * len(machine.hung))
+        world.run(1.5 + IO_TIMEOUT_S * len(machine.hung))
 
     def freeze():
         if not machine.has_service:

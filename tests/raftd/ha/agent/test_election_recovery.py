@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from raftd.ha.agent.eligibility import LONGEST_BACKOFF_S
+from raftd.ha.agent.eligibility import MAX_OFFER_DELAY_S
 from raftd.ha.local import crashes
 from raftd.ha.local.settings import CrashLimit
 from raftd.workloads import services
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.long
 EVERYWHERE = CHECK._replace(standby=True)
 NOTICE_S = 25
 """Every fault is reported within this time: a lease expires, or a check fails three times."""
-HEALING_S = LONGEST_BACKOFF_S + 30
+HEALING_S = MAX_OFFER_DELAY_S + 30
 """Failover works again within this time after the last fault has been removed."""
 
 

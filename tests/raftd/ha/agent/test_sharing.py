@@ -60,7 +60,7 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
     def concerned():
         now = host.now() + REQUESTS_S
         host.now = lambda: now
-        return [number for number, each in enumerate(agents) if each.has_requests(None)]
+        return [number for number, each in enumerate(agents) if each.poll_requests(None)]
 
     assert (concerned(), len(asked)) == ([], 3)
     stored += [f"{HOLDS}app1.service", f"{MOVES}app10.service"]

@@ -51,16 +51,16 @@ def test_no_unit_stops_out_of_turn_while_the_agent_stays():
 def test_a_program_on_a_mount_of_the_set_is_not_known_to_be_missing(tmp_path):
     files, mount = Files("app.service"), [f"{tmp_path}/data"]
     (tmp_path / "link").symlink_to("data/app")
-    assert not any(files.lacks(f"{tmp_path}/{each}", mount) for each in ("data/app", "link"))
-    assert all(files.lacks(f"{tmp_path}/{each}", []) for each in ("data/app", "link"))
-    assert (files.lacks("sh", []), files.lacks("no-such-program", [])) == (False, True)
+    assert not any(files.is_missing(f"{tmp_path}/{each}", mount) for each in ("data/app", "link"))
+    assert all(files.is_missing(f"{tmp_path}/{each}", []) for each in ("data/app", "link"))
+    assert (files.is_missing("sh", []), files.is_missing("no-such-program", [])) == (False, True)
 
 
 def test_only_mac_addresses_are_taken_from_the_file_of_an_address(tmp_path):
     (directory := tmp_path / "run/raftd-address").mkdir(parents=True)
     (directory / "192.0.2.10").write_bytes(b"02:00:00:00:00:0a\n\xff\x1b[2J\n")
     os.mkfifo(directory / "192.0.2.11")
-    found = [Files("a", str(tmp_path)).rivals(f"192.0.2.{each}") for each in (10, 11, 12)]
+    found = [Files("a", str(tmp_path)).conflicts(f"192.0.2.{each}") for each in (10, 11, 12)]
     assert found == [["02:00:00:00:00:0a"], [], []]
 
 

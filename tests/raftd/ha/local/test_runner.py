@@ -48,7 +48,7 @@ def find_set(monkeypatch, systemd, *, fences=False):
         monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
     files = FakeFiles(SimpleNamespace(elected=APP, agent=None, process=None))
     files.hints, files.unregistered_agents = dict, list
-    files.lacks = lambda program, _: program != f"/bin/{APP}"
+    files.is_missing = lambda program, _: program != f"/bin/{APP}"
     host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
     host.etc = host.programs = Background(float, FakeWorker())
     host.may_be_populated = nothing
@@ -93,7 +93,7 @@ def test_a_set_needs_the_programs_that_its_triggers_start_but_no_side_job(monkey
             needed.append(f"/bin/{service} is missing")
             failed += [f"has failed ({needed[-1]})"] * (f"{service} has failed" in facts)
     _, found = find_set(monkeypatch, Systemd(facts))
-    found.poll(nothing, fences=False, hurries=False)
+    found.poll(nothing, fences=False, has_lock=False)
     assert (found.found, found.failure) == (tuple(needed), next(iter(failed), ""))
 
 
@@ -110,9 +110,9 @@ def test_the_dependency_that_prevented_a_start_is_identified(monkeypatch):
     facts = [f"{APP} requires a.service", "a.service requires b.service", f"{APP} pulls c.service"]
     systemd = Systemd([*facts, "c.service has failed"])
     running, _ = find_set(monkeypatch, systemd)
-    assert running.failed_dependency(nothing) == ""
+    assert running.find_failed_dependency(nothing) == ""
     systemd.facts.add("b.service has failed")
-    assert running.failed_dependency(nothing) == "its dependency b.service has failed"
+    assert running.find_failed_dependency(nothing) == "its dependency b.service has failed"
 
 
 def test_a_failed_query_is_not_a_service_without_programs(monkeypatch):
@@ -133,9 +133,9 @@ def test_only_a_one_shot_side_job_may_fail(monkeypatch, is_oneshot, starts):
     systemd = Systemd(facts + [f"{job} is oneshot"] * is_oneshot)
     running, _ = find_set(monkeypatch, systemd)
     running._files.invocation = str
-    running.watch(nothing, asks=True)
+    running.watch(nothing, force=True)
     systemd.facts.add(f"{job} has failed")
-    running.watch(nothing, asks=True)
+    running.watch(nothing, force=True)
     may_fail = is_oneshot and not starts
     assert (running.failure(was_up=True) is None) == may_fail
     assert running.failed_jobs == (job,) * may_fail

@@ -13,9 +13,9 @@ from raftd.ha.systemd.unit_set import (
     SetUnit,
     comparable,
     discover,
-    further_locks,
     lock_names,
     mount_users,
+    other_locks,
 )
 
 APP, BOOT = "app.service", "multi-user.target"
@@ -74,7 +74,7 @@ def test_what_belongs_to_a_set(facts, expected):
 
 def test_an_address_has_the_same_lock_with_and_without_its_interface():
     members = discover(graph(f"{APP} pulls {IP_ETH1}", f"{APP} pulls a.mount"), APP)
-    assert further_locks(members) == ("raftd-address@192.0.2.10", IP_ETH1, IP)
+    assert other_locks(members) == ("raftd-address@192.0.2.10", IP_ETH1, IP)
 
 
 @pytest.mark.parametrize(
@@ -100,12 +100,12 @@ def test_a_set_is_compared_with_other_hosts_by_the_names_that_earlier_releases_r
     assert comparable(known, discover(known, APP)) == [APP, IP]
 
 
-@pytest.mark.parametrize("other, strays", [("active", []), ("inactive", [IP_ETH1])])
-def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, strays):
+@pytest.mark.parametrize("other, shared_units", [("active", []), ("inactive", [IP_ETH1])])
+def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, shared_units):
     others = {"b.service": [SetUnit("b.service", "elected"), SetUnit(IP, "address")]}
     verdict = validate_set(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
     assert "both need" in str(verdict.refusal)
-    assert [each.name for each in (*verdict.members, *verdict.strays)] == [APP, *strays]
+    assert [each.name for each in (*verdict.members, *verdict.shared_units)] == [APP, *shared_units]
 
 
 def test_an_address_must_not_move_by_itself_and_with_a_unit():
