@@ -7,8 +7,8 @@ holder of the lock runs the set, and the others are standbys. The process starts
 * `Election` is the main loop. It drives the state machine, and implements the states that do not
   start or run the set: joining the queue, standing by, maintenance mode and stopping.
 * `HolderStates` implements the holder's states, from CLAIMING to RESTARTING, and decides when to
-  give the set up. `Election` creates a new one each time the host queues. `holder_health`
-  applies the health check for it.
+  give the set up. `Election` creates a new one each time the host queues. `clearance` prepares the
+  start for it, `holder_health` applies the health check, and `decisions` has its rules.
 * `Agent` owns the long-lived components and the operations that both of those classes need, such
   as stopping the set. It stores the current state, but never chooses the next one.
 * `Tenure` owns the lease, and the deadline by which the set must have stopped. It opens and closes

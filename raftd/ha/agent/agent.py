@@ -12,11 +12,12 @@ from raftd.ha.agent.queue import Queue, QueuePlace
 from raftd.ha.agent.reporting import Reporting
 from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers
-from raftd.ha.agent.states import Event, Interrupt, State
+from raftd.ha.agent.states import Event, Interrupt, State, after
 from raftd.ha.agent.tenure import STEP_S, Tenure
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.text import clean
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.admission import Verdict
 from raftd.ha.local.check import Check
 from raftd.ha.local.files import Files
@@ -25,7 +26,6 @@ from raftd.ha.local.notifications import STOP, Notifications
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
 from raftd.ha.local.stopper import Stopper
-from raftd.ha.local.systemctl import Wait
 from raftd.ha.local.turns import RELOAD
 from raftd.ha.systemd.unit import unescaped
 from raftd.workloads.agents import Report
@@ -54,7 +54,7 @@ class Agent:
         self.crash_limit = settings.crashes
         self.blockers = StartBlockers(self.runner, queue, host, files)
         self.state = State.NEW
-        """The current state. Only `Election` changes it."""
+        """The current state. Only `Election` causes a `transition`."""
         self.fences = settings.margins.fences
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
@@ -93,16 +93,22 @@ class Agent:
             return Status.AILING if check is not None and check.failure else Status.RUNS
         if check is not None and (check.failure or not check.has_passed):
             return Status.UNFIT
-        is_backing_off = self.host.now() < self.eligibility.retry_at
-        if self.blockers.found and not is_backing_off:
-            return f"{Status.CANNOT_START}{self.blockers.found[0]}"
-        return self.eligibility.status(self.host.now())
+        return self.eligibility.status(self.host.now(), self.blockers.found)
 
     @property
     def is_last_resort(self) -> bool:
         """Whether this host may start the set although its health check fails."""
         check = self.standby_check
         return check is not None and not check.settings.required and bool(check.obstacle)
+
+    def transition(self, event: Event) -> None:
+        self.state = after(self.state, event)
+
+    def set_eligibility(self, eligibility: Eligibility) -> None:
+        self.eligibility = eligibility
+
+    def set_offered(self, *, is_offered: bool) -> None:
+        self.set_eligibility(self.eligibility._replace(is_offered=is_offered))
 
     def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
@@ -132,10 +138,10 @@ class Agent:
             if each not in before:
                 self.host.log(f"<4>cannot start {self.name}: {each}")
         if links and not blockers.links:
-            self.eligibility.retry_delay_s = self.eligibility.retry_at = 0.0
+            self.set_eligibility(self.eligibility._replace(retry_delay_s=0.0, retry_at=0.0))
         # A missing unit or program explains earlier failures. A link is lost for other reasons.
         if set(before) - set(links) and not set(blockers.found) - set(blockers.links):
-            self.eligibility = Eligibility()
+            self.set_eligibility(Eligibility())
 
     def poll_commands(self) -> None:
         """Advance the notify command, and the health check if it runs on every host."""

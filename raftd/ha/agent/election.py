@@ -16,7 +16,7 @@ from raftd.ha.agent.failback import Failback
 from raftd.ha.agent.holder import HolderStates
 from raftd.ha.agent.queue import QueuePlace
 from raftd.ha.agent.standby_recovery import StandbyRecovery
-from raftd.ha.agent.states import URGENT, Event, Interrupt, State, after
+from raftd.ha.agent.states import URGENT, Event, Interrupt, State
 from raftd.ha.agent.tenure import STEP_S
 from raftd.ha.agent.tenure_states import Claim
 from raftd.ha.base.exit_codes import ExitCode
@@ -95,7 +95,7 @@ class Election:
                 self._holder.close()
             except Failure as failure:
                 self._refusal, event = failure, Event.REFUSED
-            agent.state = after(agent.state, event)
+            agent.transition(event)
 
     @property
     def _place(self) -> QueuePlace:
@@ -132,7 +132,7 @@ class Election:
         return Event.ADMITTED
 
     def _resume_stop(self) -> Event:
-        self._host.must_exit = True  # the previous process received the signal
+        self._host.request_exit()  # the previous process received the signal
         if self._tenure.may_be_running:
             self._resume()
             self._agent.find_set(self._agent.wait)
@@ -239,20 +239,19 @@ class Election:
             failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()
         is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_standby
-        seconds = HANDOVER_S if self._is_handing_over() else STEP_S if is_urgent else POLL_S
+        self._finish_handover()
+        seconds = HANDOVER_S if self._host.turns.has(MOVE) else STEP_S if is_urgent else POLL_S
         with suppress(LeaseLost):  # `renew` reports it
             place.acquire(self._tenure.limit_wait(seconds))
         self._host.pause(0)
 
-    def _is_handing_over(self) -> bool:
-        """Return whether this agent still has the MOVE turn. End the turn when the next holder has
-        started the set, or has failed to."""
+    def _finish_handover(self) -> None:
+        """End the MOVE turn when the next holder has started the set, or has failed to."""
         turns = self._host.turns
         if turns.has(MOVE):
             with suppress(CallFailed, IndexError):
                 if self._agent.queue.candidates()[0].status is not Status.WAITS:
                     turns.release(MOVE)
-        return turns.has(MOVE)
 
     def _describe_holder(self) -> str:
         with suppress(CallFailed, IndexError):

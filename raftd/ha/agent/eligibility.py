@@ -10,7 +10,8 @@ delay that also doubles with each failure.
 from __future__ import annotations
 
 import json
-from dataclasses import astuple, dataclass
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from raftd.workloads.services import fields
 from raftd.workloads.status import Status
@@ -25,11 +26,12 @@ _JSON_NAMES = ("failure", "count", "rest_s", "rests_until", "is_broken", "offers
 """The names under which all releases pass the fields of `Eligibility`, in the same order."""
 
 
-@dataclass
-class Eligibility:
+class Eligibility(NamedTuple):
+    """An immutable value. Each `after_` method returns the value that follows an event."""
+
     failure: str = ""
     """The description of the last failure. It becomes part of the host's status in the store."""
-    count: int = 0
+    failures: int = 0
     """The number of failures in a row."""
     retry_delay_s: float = 0.0
     """The length of the last back-off, which the next failure doubles."""
@@ -41,46 +43,43 @@ class Eligibility:
     is_offered: bool = False
     """The host appears as a working standby although it is broken."""
 
-    def status(self, now: float) -> str:
+    def status(self, now: float, blockers: Sequence[str]) -> str:
         """Return the status to publish in the queue."""
-        if now < self.retry_at:
+        if self.is_backing_off(now):
             return self.failure
+        if blockers:
+            return f"{Status.CANNOT_START}{blockers[0]}"
         if self.is_broken and not self.is_offered:
             return f"{Status.BROKEN}{self.failure}"
         return Status.WAITS
 
-    def has_failed(self, now: float) -> bool:
-        return self.is_broken or now < self.retry_at
+    def is_backing_off(self, now: float) -> bool:
+        return now < self.retry_at
 
-    def reset_backoff(self) -> None:
-        """Let the next failure count as the first one."""
-        self.retry_delay_s, self.count = 0.0, 0
+    def after_run(self, run_s: float | None, min_s: float = SHORT_RUN_S) -> Eligibility:
+        """After a run of at least `min_s`, let the next failure count as the first one."""
+        return self._replace(retry_delay_s=0.0, failures=0) if (run_s or 0) >= min_s else self
 
-    def back_off(self, failure: str, now: float) -> None:
-        """Record a failure that does not count against the host."""
-        self.failure = self.failure if self.is_broken else failure
-        self.retry_delay_s = min(max(1.0, self.retry_delay_s * 2), MAX_RETRY_DELAY_S)
-        self.retry_at = now + self.retry_delay_s
+    def after_external_fault(self, failure: str, now: float) -> Eligibility:
+        """Back off after a failure that does not count against the host."""
+        failure = self.failure if self.is_broken else failure
+        delay_s = min(max(1.0, self.retry_delay_s * 2), MAX_RETRY_DELAY_S)
+        return self._replace(failure=failure, retry_delay_s=delay_s, retry_at=now + delay_s)
 
-    def fail(self, failure: str, up_since: float | None, now: float, *, breaks: bool) -> None:
-        """Record a failure that counts against the host.
-
-        `up_since` is None if the set never came up. `breaks` marks the host as broken even after a
-        first failure."""
-        if up_since is not None and now >= up_since + STABLE_RUN_S:
-            self.reset_backoff()
-        self.count += 1
-        self.failure = failure
-        self.back_off(failure, now)
-        is_repeated = up_since is None or self.count >= (2 if now < up_since + SHORT_RUN_S else 3)
-        self.is_broken = breaks or is_repeated
-        offer_delay_s = FIRST_OFFER_DELAY_S * 2 ** min(self.count - 1, 10)
-        self.offers_at = now + min(offer_delay_s, MAX_OFFER_DELAY_S)
+    def after_failure(
+        self, failure: str, run_s: float | None, now: float, *, is_crash_loop: bool
+    ) -> Eligibility:
+        """Back off, and count the failure. `run_s` is None if the set never came up."""
+        new = self.after_run(run_s, STABLE_RUN_S).after_external_fault(failure, now)
+        tolerated = 0 if is_crash_loop or run_s is None else 1 if run_s < SHORT_RUN_S else 2
+        delay_s = min(FIRST_OFFER_DELAY_S * 2 ** min(new.failures, 10), MAX_OFFER_DELAY_S)
+        new = new._replace(failure=failure, failures=new.failures + 1, offers_at=now + delay_s)
+        return new._replace(is_broken=new.failures > tolerated)
 
 
 def encode(eligibility: Eligibility) -> str:
     """Return the text in which an agent passes its failures to its successor in a reload."""
-    return json.dumps(dict(zip(_JSON_NAMES, astuple(eligibility), strict=True)))
+    return json.dumps(dict(zip(_JSON_NAMES, eligibility, strict=True)))
 
 
 def decode(text: str) -> Eligibility:

@@ -12,9 +12,10 @@ from contextlib import suppress
 from raftd.client.values import Put
 from raftd.errors import CallFailed
 from raftd.ha.agent.agent import POLL_S, Agent
+from raftd.ha.agent.decisions import is_flapping
 from raftd.ha.agent.queue import Queue
 from raftd.workloads.keys import flaps_of
-from raftd.workloads.services import FLAP_COUNT, FLAP_WINDOW_S
+from raftd.workloads.services import FLAP_WINDOW_S
 
 MIN_RUN_S = 30.0 - POLL_S
 """A flapping set stays on a host for this long after its start."""
@@ -35,5 +36,4 @@ def must_wait(agent: Agent, successor: str) -> bool:
         return False
     if not agent.runner.is_up or agent.host.now() >= agent.runner.active_at + MIN_RUN_S:
         return False
-    nodes = [each.value for each in queue.page(flaps_of(queue.unit)).items]
-    return len(nodes) >= FLAP_COUNT and successor.encode() in nodes
+    return is_flapping([each.value for each in queue.page(flaps_of(queue.unit)).items], successor)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.states import Event, Interrupt
-from raftd.ha.local.systemctl import Wait
+from raftd.ha.base.wait import Wait
 from raftd.workloads.services import FAILED_CHECK
 
 

@@ -56,8 +56,8 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
     agent = Agent(chosen, queue, host, files)
-    agent.eligibility = eligibility.decode(os.environ.pop(_ELIGIBILITY, ""))
-    agent.tenure.token = int(os.environ.pop(_TOKEN, "0"))
+    agent.set_eligibility(eligibility.decode(os.environ.pop(_ELIGIBILITY, "")))
+    agent.tenure.inherit_token(int(os.environ.pop(_TOKEN, "0")))
     if (warning := lock_memory()) and _WARNED not in os.environ:
         os.environ[_WARNED] = "1"
         host.log(f"<5>{warning}")

@@ -20,6 +20,7 @@ from raftd.client.pool import Network, Pool
 from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Item, Put, Txn
 from raftd.errors import Invalid, NoQuorum
+from raftd.ha.agent.decisions import Placement
 from raftd.ha.agent.lock import Lock
 from raftd.ha.base.margins import Margins
 from raftd.workloads import preferences, services
@@ -87,6 +88,9 @@ class QueuePlace:
         """The lock's fencing token, or 0 if this host does not have the lock."""
         return self._lock.token
 
+    def set_state(self, state: str) -> None:
+        self.state = state
+
     def inherit(self, token: int) -> None:
         """Assume that the lock still has this token, until the node reports another place."""
         self._lock.inherit(token)
@@ -123,10 +127,11 @@ class Queue:
         self.unit = unit
         self.node = ""
         """The name of this host's node, once `own` has found it."""
-        self.timeout_s: Callable[[], float] = lambda: TIMEOUT_S
-        """Returns the timeout of the next call in seconds. `Tenure` limits it to its deadlines."""
-        self.meanwhile: Meanwhile | None = None
-        """Runs during a slow call. `Tenure` uses it to publish renewals and feed the watchdog."""
+        self.limit_calls(lambda: TIMEOUT_S, None)
+
+    def limit_calls(self, timeout_s: Callable[[], float], meanwhile: Meanwhile | None) -> None:
+        """Get each call's timeout from `timeout_s`, and run `meanwhile` during a slow call."""
+        self._timeout_s, self._meanwhile = timeout_s, meanwhile
 
     def locate_with(self, locate: Callable[[], str]) -> None:
         self._pool.locate = locate
@@ -153,7 +158,7 @@ class Queue:
     def probe_direct_leases(self) -> bool:
         """Return whether new sessions are direct. If they are not, this call writes nothing."""
         with suppress(Invalid):
-            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self.timeout_s())
+            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self._timeout_s())
             return True
         return False
 
@@ -165,7 +170,7 @@ class Queue:
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
         request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
-        lock = run(Lock.open(self._pool, reserve_s, self.timeout_s(), request, lease, ttl_s))
+        lock = run(Lock.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s))
         return QueuePlace(lock, state if lease is None else "")
 
     def extend(self, place: QueuePlace) -> None:
@@ -211,7 +216,7 @@ class Queue:
         self._do(calls.revoke(lease))
 
     def _do(self, call: Call[T]) -> T:
-        return run(self._pool.do(call, self.timeout_s(), self.meanwhile))
+        return run(self._pool.do(call, self._timeout_s(), self._meanwhile))
 
     # ---- the lock of the elected unit
 
@@ -227,18 +232,11 @@ class Queue:
         if self.own(place).state != state:
             key = place_of(self.unit, place.lease)
             self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
-        place.state = state
+        place.set_state(state)
 
-    def move_request(self) -> Item | None:
-        """Return the pending move request, whose value is the node that should run the unit."""
-        return self.get(f"{MOVES}{self.unit}")
-
-    def delete_request(self, move_request: Item) -> None:
+    def delete_request(self, request: Item) -> None:
         """Delete a move request, unless a newer one has replaced it."""
-        self.write(
-            Delete(move_request.key),
-            only_if=[Compare(move_request.key, modified=move_request.modified)],
-        )
+        self.write(Delete(request.key), only_if=[Compare(request.key, modified=request.modified)])
 
     def preference(self) -> Preference:
         item = self.get(f"{PREFERENCES}{self.unit}")
@@ -249,38 +247,14 @@ class Queue:
         holder, service = self.get(f"{HOLDERS}{self.unit}"), self.get(f"{SERVICES}{self.unit}")
         return preferences.order(self.preference(), preferences.last_holder(holder, service))
 
-    def better(
-        self,
-        place: QueuePlace,
-        move_request: Item | None,
-        order: Sequence[str] = (),
-        *,
-        is_last_resort: bool = False,
-    ) -> tuple[str, str] | None:
-        """Return the node that should take the unit over from this holder, and the reason.
-        Return None if the unit should stay here.
-
-        A host that `is_last_resort` can start the set although its check fails, so it does not
-        yield to a host that is broken."""
+    def placement(self, place: QueuePlace, *, uses_preferences: bool) -> Placement:
+        """Read what could move the set. If nothing could, the candidates are omitted."""
+        request = self.get(f"{MOVES}{self.unit}")  # first: its node was queued when it was written
+        order = self.order() if uses_preferences else ()
         drained = self.drained()
-        if (
-            move_request is None
-            and not drained
-            and not order
-            and place.status in {Status.WAITS, Status.RUNS}
-        ):
-            return None
-        wanted = None if move_request is None else move_request.value.decode(errors="replace")
-        found = self.candidates()
-        if is_last_resort:
-            found[1:] = [each for each in found[1:] if each.works or each.status is Status.UNFIT]
-        chosen = services.better(found, wanted, drained, order)
-        if chosen is None or chosen.lease == place.lease:
-            return None
-        if move_request is not None and chosen.node == wanted:
-            return chosen.node, services.RETURNED if move_request.lease else services.WAS_MOVED
-        has_failed = any(each.lease == place.lease and each.has_failed for each in found)
-        return chosen.node, place.state if has_failed else services.WAS_DRAINED
+        is_working = place.status in {Status.WAITS, Status.RUNS}
+        may_move = request is not None or drained or order or not is_working
+        return Placement(self.candidates() if may_move else (), request, drained, order)
 
     # ---- the locks of the other units in the set
 

@@ -11,9 +11,10 @@ from collections.abc import Callable, Collection
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
-from raftd.ha.local.systemctl import Systemctl, Wait
+from raftd.ha.local.systemctl import Systemctl
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
 
 REQUESTS_S = 0.5

@@ -27,7 +27,8 @@ class StandbyRecovery:
 
     def poll(self, place: QueuePlace) -> None:
         agent, now = self._agent, self._agent.host.now()
-        if not agent.eligibility.has_failed(now) or now < self._poll_at:
+        own = agent.eligibility
+        if not (own.is_broken or own.is_backing_off(now)) or now < self._poll_at:
             return
         self._poll_at = now + POLL_S
         with suppress(CallFailed):
@@ -35,8 +36,9 @@ class StandbyRecovery:
             # A stale read may lack this agent's own last write, so the reset is confirmed.
             if _was_reset(place, queue) and _was_reset(place, agent.queue.candidates(stale=False)):
                 agent.host.log("an administrator reset the failure state of this host")
-                agent.eligibility, place.state = Eligibility(), Status.WAITS
-            elif queue and agent.eligibility.is_broken and now >= agent.eligibility.offers_at:
+                agent.set_eligibility(Eligibility())
+                place.set_state(Status.WAITS)
+            elif queue and own.is_broken and now >= own.offers_at:
                 self._update_offer(queue[0])
 
     def _update_offer(self, holder: Candidate) -> None:
@@ -46,9 +48,9 @@ class StandbyRecovery:
         if holder.status is Status.AILING or self._reports_failure(holder):
             if not eligibility.is_offered:
                 agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
-            eligibility.is_offered = True
+            agent.set_offered(is_offered=True)
         elif holder.status is Status.RUNS or holder.status.is_held:
-            eligibility.is_offered = False
+            agent.set_offered(is_offered=False)
 
     def _reports_failure(self, holder: Candidate) -> bool:
         item = self._agent.queue.get(keys.report_of(self._agent.name, holder.lease))

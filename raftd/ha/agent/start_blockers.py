@@ -20,11 +20,12 @@ from raftd.ha.agent.required_disks import RequiredDisks
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.dependencies import required, unloadable
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
-from raftd.ha.local.systemctl import Systemctl, Wait
+from raftd.ha.local.systemctl import Systemctl
 from raftd.ha.systemd.unit import DISK, TRIGGERS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import Graph, side_triggers
 

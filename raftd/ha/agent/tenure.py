@@ -68,7 +68,7 @@ class Tenure:
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
         self.update_members([each.name for each in files.members()])
-        queue.timeout_s, queue.meanwhile = self._prepare_call, self.keep_alive
+        queue.limit_calls(self._prepare_call, self.keep_alive)
 
     @property
     def has_lock(self) -> bool:
@@ -183,6 +183,9 @@ class Tenure:
             self.token = 0 if self.place is None else self.place.token
         self._host.feed(self._watchdog_s, now=True)
         return True
+
+    def inherit_token(self, token: int) -> None:
+        self.token = token
 
     def release(self) -> None:
         """Give up the lease, after the set has stopped or while a hold keeps the lock. Without a

@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from raftd.ha.base.wait import Wait
 from raftd.ha.base.worker import Worker
 
 T = TypeVar("T")
@@ -39,6 +40,9 @@ class Task(Generic[T]):
         self.is_done = True
         if self._wakes:
             os.kill(os.getpid(), signal.SIGCHLD)
+
+    def fail(self, error: Exception) -> None:
+        self.error, self.is_done = error, True
 
     def result(self) -> T:
         """Return the work's result, or raise its exception. Raises TimeoutError until then."""
@@ -73,12 +77,10 @@ class Background:
         try:
             self.worker.submit(task.run)
         except OSError as error:
-            task.error, task.is_done = error, True
+            task.fail(error)
         return task
 
-    def call(
-        self, work: Callable[[], T], wait: Callable[[], None], seconds: float = IO_TIMEOUT_S
-    ) -> T:
+    def call(self, work: Callable[[], T], wait: Wait, seconds: float = IO_TIMEOUT_S) -> T:
         """Return the work's result, and call `wait` meanwhile. Raises OSError if it is unknown."""
         if self.hangs(seconds):
             raise _timeout()

@@ -80,6 +80,9 @@ class Host:
         workers = [self._log, *(each.worker for each in (self.etc, self.programs, self.proc))]
         return all(each.join(_JOIN_S) for each in workers)
 
+    def request_exit(self) -> None:
+        self.must_exit = True
+
     def raise_priority(self) -> None:
         """Raise the agent's priority, so that even on a busy host it can confirm a stop before the
         watchdog resets the host."""

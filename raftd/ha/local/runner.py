@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.admission import Sets, Verdict, unsaved_sets, validate_set
 from raftd.ha.local.dependencies import failed_dependency
 from raftd.ha.local.external_workloads import ExternalWorkloads
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.set_files import SetFiles
-from raftd.ha.local.systemctl import CHANGING_S, Systemctl, Wait
+from raftd.ha.local.systemctl import CHANGING_S, Systemctl
 from raftd.ha.systemd.unit import Unit, ip_of
 from raftd.ha.systemd.unit_set import (
     Graph,
@@ -138,10 +139,10 @@ class Runner:
         ]
         return [m._replace(starts=False) for m in former if not graph[m.name].has_ended]
 
-    def has_lost_a_mount(self, wait: Wait) -> bool:
-        """Return whether no member requires one of the mounts any more. systemd reads the edited
-        file of an inactive unit even without a reload, so `poll_changes` cannot tell."""
-        self.update(wait)
+    @property
+    def has_lost_a_mount(self) -> bool:
+        """Whether no member requires one of the mounts as of the last `update`. systemd reads the
+        edited file of an inactive unit even without a reload, so `poll_changes` cannot tell."""
         started = [each for each in self.members if each.starts]
         pulled = {name for each in started for name in self._pulls(each)}
         return any(each.role == "mount" and each.name not in pulled for each in started)

@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 
 from raftd.ha.base.background import IO_TIMEOUT_S
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
-from raftd.ha.local.systemctl import Wait
 from raftd.ha.systemd.unit_set import SetUnit
 
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftd.ha.base.background import IO_TIMEOUT_S
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
-from raftd.ha.local.systemctl import CHANGING_S, Wait
+from raftd.ha.local.systemctl import CHANGING_S
 from raftd.ha.systemd.unit import ADDRESS
 from raftd.ha.systemd.unit_set import SetUnit, external_slices, inside
 

@@ -1,17 +1,12 @@
-"""`Systemctl`: the agent's interface to systemd.
-
-systemd may take arbitrarily long to respond. Each method therefore takes a function `wait`, calls
-it repeatedly in the meantime, and propagates its exceptions.
-"""
+"""`Systemctl`: the agent's interface to systemd, which may take arbitrarily long to respond."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
+from raftd.ha.base.wait import Wait
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import Unit, read, show
-
-Wait = Callable[[], None]
 
 CHANGING_S = 0.5
 """How often systemd is queried while a unit starts or stops, or while systemd does not respond."""

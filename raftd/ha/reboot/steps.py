@@ -122,7 +122,7 @@ class Steps:
         reason = next(work.unfinished(self._session, self._host), None)
         if reason := reason or self._why_blocked(name):
             raise Postponed(reason)
-        if self._host.is_installing():
+        if not self._host.block_installing():
             raise Postponed("apt or dpkg is changing packages on this host")
 
     def _why_blocked(self, name: str) -> str | None:

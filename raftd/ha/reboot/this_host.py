@@ -63,15 +63,15 @@ class RebootHost:
             return False
         return True
 
-    def is_installing(self) -> bool:
-        """Return whether apt or dpkg is running. If not, block them until `allow_installing`."""
+    def block_installing(self) -> bool:
+        """Block apt and dpkg until `allow_installing`. Return False if one of them is running."""
         if not _PACKAGES.exists():
-            return False
+            return True
         try:
             fcntl.lockf(self._open(_PACKAGES), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            return True
-        return False
+            return False
+        return True
 
     def allow_installing(self) -> None:
         if _PACKAGES in self._files:

@@ -278,11 +278,10 @@ class Held(QueuePlace):
         ("node3", [], None),
     ],
 )
-def test_a_host_with_the_lock_knows_who_should_run_the_unit(
-    store, queue, move_request, drained, expected
-):
+def test_the_holder_finds_its_successor_in_the_store(store, queue, move_request, drained, expected):
     store.move_request, store.drained = move_request, drained
-    assert queue.better(Held(), queue.move_request()) == expected
+    placement = queue.placement(Held(), uses_preferences=False)
+    assert placement.successor(1, Status.WAITS, is_last_resort=False) == expected
 
 
 def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:

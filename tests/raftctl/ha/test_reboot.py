@@ -102,8 +102,8 @@ class Cluster(RebootHost):
     def try_lock(self) -> bool:
         return self.alone
 
-    def is_installing(self) -> bool:
-        return self.installing
+    def block_installing(self) -> bool:
+        return not self.installing
 
     def allow_installing(self) -> None:
         self._note("allow apt")

@@ -84,7 +84,7 @@ def test_apt_is_noticed_and_cannot_begin_later(
 ) -> None:
     lock = tmp_path / "lock-frontend"
     monkeypatch.setattr(this_host, "_PACKAGES", lock)
-    assert not RebootHost().is_installing(), "there is no dpkg"
+    assert RebootHost().block_installing(), "there is no dpkg"
     lock.touch()
     apt = (
         "import fcntl, sys; file = open(sys.argv[1], 'r+');"
@@ -95,9 +95,9 @@ def test_apt_is_noticed_and_cannot_begin_later(
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdout is not None
         assert other.stdout.readline()
-        assert host.is_installing()
+        assert not host.block_installing()
         other.communicate(b"")
-    assert not host.is_installing()
+    assert host.block_installing()
     assert subprocess.run(command, input=b"", capture_output=True, check=False).returncode == 1
     host.allow_installing()
     assert subprocess.run(command, input=b"", capture_output=True, check=False).returncode == 0

@@ -1,0 +1,132 @@
+"""`Clearance`: what the holder of the lock still needs before it may start the set."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftd.errors import CallFailed
+from raftd.ha.agent.agent import Agent
+from raftd.ha.agent.decisions import Start, decide_start, has_standby
+from raftd.ha.agent.states import Event, Interrupt
+from raftd.ha.base.wait import Wait
+from raftd.ha.systemd.unit_set import disks_in, is_ip_lock
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+
+BLOCKED_S = 3.0
+"""If the check is not required, a host that cannot start passes the lock on after this time."""
+
+
+class Clearance:
+    """Its methods raise Interrupt if this host must give the lock up."""
+
+    def __init__(self, agent: Agent, wait: Wait) -> None:
+        self._agent, self._wait, self._name, self._host = agent, wait, agent.name, agent.host
+        self._tenure, self._queue, self._hold = agent.tenure, agent.queue, agent.maintenance_mode
+        self._runner, self._blockers = agent.runner, agent.blockers
+        self.queue_status = ""
+        """The status to publish after another set was found to have one of the locks."""
+        self._claimed: tuple[str, ...] | None = ()
+        """The other locks that this host has acquired. None while it waits for any of them."""
+
+    def obtain(self) -> None:
+        """Wait until this host is eligible, has all locks, and has recorded the set's disks."""
+        blocked_at = self._host.now() + BLOCKED_S
+        while not (self._prepare_start() and self.claim_locks() and self._confirm_disks()):
+            if self._host.now() >= blocked_at:
+                self._yield_to_last_resort()
+            self._wait()
+            self._agent.report()
+            self._agent.refresh(self._wait)
+
+    def _prepare_start(self) -> bool:
+        """Update the blockers, and act on what prevents a start. Return True if nothing does."""
+        agent = self._agent
+        agent.update_blockers(self._wait, has_lock=True)
+        decision = decide_start(
+            is_running=agent.is_running,
+            has_veto=bool(self._blockers.veto),
+            lacks_fence=agent.fences and not self._tenure.margins.fences,
+            awaits_check=Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort,
+            backs_off=agent.eligibility.is_backing_off(self._host.now()),
+        )
+        match decision:
+            case Start.ALLOWED:
+                return True
+            case Start.VETOED:
+                self._host.report_status(f"not starting {self._name}: {self._blockers.veto}")
+                agent.stop()  # a hold has left the guard open
+            case Start.NEEDS_FENCED_LEASE:
+                message = "rejoining the queue with a lease that supports fencing"
+                raise Interrupt(Event.YIELDED, message)
+            case Start.AWAITS_CHECK:
+                self._host.report_status(f"not starting {self._name} until its health check passes")
+        self.queue_status = ""
+        return False
+
+    def _confirm_disks(self) -> bool:
+        """Record the set's disks, and return False if a unit would start without a recorded disk.
+        A set that is partly running waits, because it must not be stopped for this."""
+        agent, runner = self._agent, self._runner
+        if agent.is_running and runner.is_up:
+            return True
+        if disks_in(runner.members):
+            runner.update(self._wait)
+            if runner.has_lost_a_mount:
+                agent.warn(agent.find_set(self._wait).refusal)
+        try:
+            if self._blockers.disks.confirm():
+                return runner.other_locks == self._claimed
+            reason = self._blockers.disks.vetoes[0]
+        except CallFailed as error:
+            reason = f"cannot read or write the record of its disks: {error}"
+        self._host.report_status(f"not starting {self._name}: {reason}")
+        if agent.is_running:
+            agent.watch(self._wait)
+        return False
+
+    def _yield_to_last_resort(self) -> None:
+        """The ranking puts hosts with a failing check last, although they could run the set."""
+        check = self._agent.standby_check
+        if check is not None and not check.settings.required and not self._tenure.may_be_running:
+            with suppress(CallFailed):
+                if has_standby(self._queue.candidates(), Status.UNFIT):
+                    message = f"releasing the lock: this host cannot start {self._name} now"
+                    raise Interrupt(Event.YIELDED, message)
+
+    def claim_locks(self) -> bool:
+        """Queue for the locks of the set's other units, and return whether this host has them all.
+
+        The locks of bare IPs come last. Otherwise a blocked set would take them ahead of a running
+        set whose agent has not been upgraded yet, and would displace that set after the upgrade."""
+        other_locks = self._runner.other_locks
+        if other_locks == self._claimed:
+            return True
+        self._claimed = None
+        with suppress(CallFailed):
+            for are_ips in (False, True):
+                locks = [each for each in other_locks if is_ip_lock(each) == are_ips]
+                for lock, ahead in self._queue.claim(self._tenure.lease, locks).items():
+                    if others := [each for each in ahead if each.lease != self._hold.lease]:
+                        self._handle_lock_conflict(_blocked_by(lock, others[0]))
+                        return False
+            self._claimed = other_locks
+        return other_locks == self._claimed
+
+    def _handle_lock_conflict(self, queue_status: str) -> None:
+        self.queue_status = queue_status
+        self._host.report_status(queue_status)
+        if self._tenure.may_be_running:
+            raise Interrupt(
+                Event.DISPLACED, f"stopping {self._name}: it {queue_status}", queue_status
+            )
+        # If another set waits for this host's lock, the two could deadlock.
+        if any(each.status is Status.PART for each in self._queue.candidates()):
+            raise Interrupt(Event.YIELDED, queue_status)
+
+
+def _blocked_by(lock: str, holder: Candidate) -> str:
+    queue_status = f"{Status.BLOCKED}{lock}, which {holder.node} has"
+    if is_ip_lock(lock):
+        queue_status += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
+    return queue_status
