@@ -10,7 +10,7 @@ from raftd.config.credentials import Credentials
 from raftd.http.tls import name_in
 from raftd.transport.errors import WrongCertificate
 from raftd.transport.tls import Tls, TlsSession, verified_chain
-from raftd.transport.trust import Certified, Trust
+from raftd.transport.trust import Trust, VerifiedPeer
 
 _UNKNOWN = {2, 18, 19, 20, 21}
 """OpenSSL's X509_V_ERR codes for a certificate that does not chain to a trusted one."""
@@ -53,8 +53,8 @@ class ClientTls(Tls):
                 why = self._withdrawn(chain[0])
             else:
                 name = name_in(details[0])
-                session = TlsSession(self.own, chain, Certified(name))
-                why = self._objection(session) or self._untimely(chain)
+                session = TlsSession(self.own, chain, VerifiedPeer(name))
+                why = self._trust_error(session) or self._validity_error(chain)
         except (WrongCertificate, ValueError) as error:
             name, why = "", str(error)
         if why is not None:

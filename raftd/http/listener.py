@@ -93,7 +93,7 @@ class Listener:
                 for address in addresses:
                     listening = Listening(self.scheduler, address, partial(self._listen, nursery))
                     await listening.update()
-                    nursery.start_soon(listening.keep)
+                    nursery.start_soon(listening.maintain)
                 task_status.started()
                 await trio.sleep_forever()
         finally:

@@ -23,7 +23,7 @@ from raftd.raft.configuration import Roster
 from raftd.setup import example_node, single_node
 from raftd.setup.local_node import LocalNode
 from raftd.state_machine import features
-from raftd.transport import guests
+from raftd.transport import anonymous
 from raftd.transport.errors import Unreachable, WrongCertificate
 from raftd.transport.trust import OwnKey
 from raftd.wire import address, joining
@@ -87,7 +87,7 @@ def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool
     refusals: dict[str, str] = {}
     for contact in invitation.contacts:
         try:
-            data = trio.run(guests.ask, contact.address, contact.fingerprints, request)
+            data = trio.run(anonymous.call, contact.address, contact.fingerprints, request)
         except WrongCertificate:
             reasons.append(
                 f"{contact.address} has a key that does not match the token; if the token is old,"

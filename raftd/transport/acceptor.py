@@ -18,8 +18,8 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import streams
+from raftd.transport.anonymous import AnonymousServer, receive_request
 from raftd.transport.errors import WrongCertificate
-from raftd.transport.guests import Guests, receive_request
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
 from raftd.transport.listening import Stop, bind
 from raftd.transport.tls import Tls, TlsSession
@@ -27,10 +27,10 @@ from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
 
-PATIENCE = 5.0
-"""Seconds until a member must have sent its greeting, or a guest its request."""
-MAX_UNFINISHED = 64
-_PAUSE_AFTER_FAILURE = 0.1
+HANDSHAKE_TIMEOUT = 5.0
+"""Seconds until a member must have sent its greeting, or an anonymous caller its request."""
+MAX_HANDSHAKES = 64
+_RETRY_DELAY = 0.1
 
 
 class Acceptor:
@@ -42,16 +42,16 @@ class Acceptor:
         nursery: trio.Nursery,
         nng: pynng.Socket,
         tls: Tls,
-        guests: Guests,
+        anonymous: AnonymousServer,
     ) -> None:
         self._scheduler = scheduler
         self._nursery = nursery
         self._nng = nng
         self._tls = tls
-        self._guests = guests
+        self._anonymous = anonymous
         self.links: dict[int, Link] = {}
         """The open links, by `Link.number`."""
-        self._unfinished: dict[trio.CancelScope, str] = {}
+        self._handshakes: dict[trio.CancelScope, str] = {}
         """The unfinished handshakes, oldest first, each with the caller's IP address."""
         self._closed = 0
 
@@ -75,21 +75,21 @@ class Acceptor:
             except (BlockingIOError, ConnectionError, trio.ClosedResourceError):
                 continue
             except OSError:  # too many open files, for example
-                await trio.sleep(_PAUSE_AFTER_FAILURE)
+                await trio.sleep(_RETRY_DELAY)
             else:
                 self._nursery.start_soon(self._serve, plain, ip.removeprefix("::ffff:"))
 
     async def _serve(self, plain: socket.socket, ip: str) -> None:
         try:
             with plain, ExitStack() as stack:
-                with self._limited(ip) as limit:
+                with self._handshake_slot(ip) as limit:
                     await trio.lowlevel.wait_readable(plain)
-                    sock = stack.enter_context(streams.encrypted(plain, self._context()))
+                    sock = stack.enter_context(streams.wrap_tls(plain, self._context()))
                     caller = await self._greet(sock, self._tls.own)
                 if limit.cancelled_caught:
                     self._count_closed(ip)
                 elif isinstance(caller, bytes):
-                    await self._guests.answer(sock, caller, ip)
+                    await self._anonymous.serve(sock, caller, ip)
                 elif self._tls.accepts(caller):  # trust may have changed meanwhile
                     link = Link(self._scheduler, self._nng, sock, caller)
                     link.origin = ip
@@ -100,14 +100,14 @@ class Acceptor:
             log.debug("closed a connection from %s: %s", ip, str(error))
 
     def _context(self) -> ssl.SSLContext:
-        has_guests = self._guests.handler is not None and self._tls.trust.listed
-        mode = ssl.CERT_OPTIONAL if has_guests else ssl.CERT_REQUIRED
+        allows_anonymous = self._anonymous.handler is not None and self._tls.trust.listed
+        mode = ssl.CERT_OPTIONAL if allows_anonymous else ssl.CERT_REQUIRED
         return self._tls.context(ssl.PROTOCOL_TLS_SERVER, mode)
 
     async def _greet(self, sock: ssl.SSLSocket, own: str) -> TlsSession | bytes:
-        """Perform the handshake, and return a member's session or a guest's request. Raises
+        """Perform the handshake, and return a member's session or an anonymous request. Raises
         OSError, WrongCertificate."""
-        await streams.shake_hands(sock)
+        await streams.handshake(sock)
         if sock.getpeercert(binary_form=True) is None:
             return await receive_request(sock)
         try:
@@ -121,18 +121,18 @@ class Acceptor:
         return session
 
     @contextmanager
-    def _limited(self, ip: str) -> Iterator[trio.CancelScope]:
-        if len(self._unfinished) >= MAX_UNFINISHED:
-            ((most, _),) = Counter(self._unfinished.values()).most_common(1)
-            oldest = next(each for each, source in self._unfinished.items() if source == most)
-            del self._unfinished[oldest]
+    def _handshake_slot(self, ip: str) -> Iterator[trio.CancelScope]:
+        if len(self._handshakes) >= MAX_HANDSHAKES:
+            ((busiest, _),) = Counter(self._handshakes.values()).most_common(1)
+            oldest = next(each for each, source in self._handshakes.items() if source == busiest)
+            del self._handshakes[oldest]
             oldest.cancel()
-        with trio.move_on_after(PATIENCE) as scope:
-            self._unfinished[scope] = ip
+        with trio.move_on_after(HANDSHAKE_TIMEOUT) as scope:
+            self._handshakes[scope] = ip
             try:
                 yield scope
             finally:
-                self._unfinished.pop(scope, None)
+                self._handshakes.pop(scope, None)
 
     def _count_closed(self, ip: str) -> None:
         self._closed += 1

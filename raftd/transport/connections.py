@@ -40,7 +40,7 @@ class Connections:
         self._pipes: dict[int, Connection] = {}
         self._closed = 0
         socket.add_pre_pipe_connect_cb(self._added)
-        socket.add_post_pipe_connect_cb(self._stands)
+        socket.add_post_pipe_connect_cb(self._established)
         socket.add_post_pipe_remove_cb(self._removed)
 
     def __len__(self) -> int:
@@ -70,10 +70,10 @@ class Connections:
             self._pipes[pipe.id] = added
             if len(self._pipes) <= self._limit:
                 return
-            longest_silent = self._pipes.pop(next(iter(self._pipes)))
+            idlest = self._pipes.pop(next(iter(self._pipes)))
             self._closed += 1
             count = self._closed
-        _close(longest_silent.pipe)
+        _close(idlest.pipe)
         if count & (count - 1) == 0:
             log.warning(
                 "more than %d peer connections: closed the one that was idle longest (%d so far);"
@@ -82,7 +82,7 @@ class Connections:
                 count,
             )
 
-    def _stands(self, pipe: pynng.Pipe) -> None:
+    def _established(self, pipe: pynng.Pipe) -> None:
         with self._lock:
             known = pipe.id in self._pipes
         if not known:

@@ -42,18 +42,18 @@ class Context:
         self._failed = failed
         self._closed = False
         self._is_receiving = False
-        place = ffi.new("nng_aio **")
+        pointer = ffi.new("nng_aio **")
         # In one of nng's threads, pynng calls the function that _aio_map has for a number, once.
-        self._arrives = self._arrived
-        self._number = id(self._arrives)
+        self._callback = self._on_complete
+        self._number = id(self._callback)
         number = ffi.cast("void *", self._number)
-        check_err(lib.nng_aio_alloc(place, lib._async_complete, number))  # noqa: SLF001
-        self._receiving = place[0]
-        check_err(lib.nng_aio_alloc(place, ffi.NULL, ffi.NULL))
-        self._sending = place[0]
+        check_err(lib.nng_aio_alloc(pointer, lib._async_complete, number))  # noqa: SLF001
+        self._receiving = pointer[0]
+        check_err(lib.nng_aio_alloc(pointer, ffi.NULL, ffi.NULL))
+        self._sending = pointer[0]
         self._is_sending = False
         self._sent = False
-        self._place = ffi.new("nng_msg **")
+        self._pointer = ffi.new("nng_msg **")
 
     def send(self, data: bytes) -> bool:
         """Send a message. Return True if it was sent, and False if the connection is full and it
@@ -61,13 +61,13 @@ class Context:
         self._sent = False
         if self._closed:
             check_err(lib.NNG_ECLOSED)
-        place = self._place
-        check_err(lib.nng_msg_alloc(place, 0))
-        message = place[0]
+        pointer = self._pointer
+        check_err(lib.nng_msg_alloc(pointer, 0))
+        message = pointer[0]
         check_err(lib.nng_msg_append(message, data, len(data)))
         # Not for responses: if this attempt failed, nng would forget to whom it responds.
-        at_once = lib.NNG_FLAG_NONBLOCK
-        if self._is_request and lib.nng_ctx_sendmsg(self._context.context, message, at_once) == 0:
+        flags = lib.NNG_FLAG_NONBLOCK
+        if self._is_request and lib.nng_ctx_sendmsg(self._context.context, message, flags) == 0:
             self._sent = True
             return True
         lib.nng_aio_set_msg(self._sending, message)
@@ -78,7 +78,7 @@ class Context:
     def has_sent(self) -> bool:
         """Return whether the last message was sent. Raises pynng.NNGException if that failed."""
         if self._is_sending and not lib.nng_aio_busy(self._sending):
-            check_err(self._sending_ended())
+            check_err(self._finish_send())
         return self._sent
 
     def stop_sending(self) -> bool:
@@ -86,10 +86,10 @@ class Context:
         if self._is_sending:
             lib.nng_aio_cancel(self._sending)
             lib.nng_aio_wait(self._sending)
-            self._sending_ended()
+            self._finish_send()
         return self._sent
 
-    def _sending_ended(self) -> int:
+    def _finish_send(self) -> int:
         """Clean up after sending. Return nng's error code, or 0 if the message was sent."""
         error: int = lib.nng_aio_result(self._sending)
         self._is_sending = False
@@ -103,7 +103,7 @@ class Context:
         if self._closed:
             return
         self._is_receiving = True
-        _aio_map[self._number] = self._arrives
+        _aio_map[self._number] = self._callback
         lib.nng_ctx_recv(self._context.context, self._receiving)
 
     def close(self) -> None:
@@ -117,11 +117,11 @@ class Context:
         if not self._is_receiving:
             self._free()
 
-    def _arrived(self) -> None:
+    def _on_complete(self) -> None:
         """Pass the completed operation to the event loop. Runs in one of nng's threads."""
-        self._next(self._take)
+        self._next(self._deliver)
 
-    def _take(self) -> None:
+    def _deliver(self) -> None:
         self._is_receiving = False
         error = lib.nng_aio_result(self._receiving)
         if error != 0:
@@ -141,7 +141,7 @@ class Context:
 
     def _free(self) -> None:
         _aio_map.pop(self._number, None)
-        del self._arrives  # a reference cycle
+        del self._callback  # a reference cycle
         lib.nng_aio_free(self._receiving)
         lib.nng_aio_free(self._sending)
 

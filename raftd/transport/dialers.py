@@ -23,12 +23,12 @@ from raftd.transport.hosts import ResolvedHost, reason_of
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
 from raftd.transport.tls import Tls, TlsSession
 
-PAUSES = (0.02, 0.25)
+RETRY_DELAYS = (0.02, 0.25)
 """The initial and the maximum delay between two connection attempts, in seconds."""
-PAUSE_AFTER_HANDSHAKE = 0.5
+REJECTION_DELAY = 0.5
 """The delay after a rejected certificate. It is longer because handshakes cost CPU time."""
 HANDSHAKE_TIMEOUT = 5.0
-LONG = 0.9
+SETTLE_TIME = 0.9
 """After this many seconds, an attempt counts as unanswered, and a connection as stable."""
 _CONNECTIONS = 4
 """One connection, and others that are about to close."""
@@ -47,9 +47,9 @@ class Dialer(ABC):
         self._scheduler = scheduler
         self._nng = nng
         self._connections = Connections(nng, _CONNECTIONS)
-        self._life = trio.CancelScope()
+        self._cancel_scope = trio.CancelScope()
         self._attempt = trio.CancelScope()
-        self._began = trio.current_time()
+        self._started_at = trio.current_time()
         scheduler.in_task(self._run)
 
     @property
@@ -61,7 +61,7 @@ class Dialer(ABC):
         self._attempt.cancel()
 
     def close(self) -> None:
-        self._life.cancel()
+        self._cancel_scope.cancel()
 
     @abstractmethod
     async def diagnose(self) -> None:
@@ -72,26 +72,26 @@ class Dialer(ABC):
         """Connect, and return when the connection closes. Raises NotConnected."""
 
     async def _run(self) -> None:
-        pause = PAUSES[0]
-        with self._life, closing(self._nng):
+        delay = RETRY_DELAYS[0]
+        with self._cancel_scope, closing(self._nng):
             while True:
                 with trio.CancelScope() as self._attempt:
-                    self._began = trio.current_time()
+                    self._started_at = trio.current_time()
                     try:
                         await self._connect()
                     except NotConnected as error:
                         self.trouble, self.is_rejected = str(error), isinstance(error, Rejected)
                         if isinstance(error, Rejected | WrongCertificate):
-                            pause = PAUSE_AFTER_HANDSHAKE
-                    if self._took_long:
-                        pause = PAUSES[0]
-                    await trio.sleep(pause)
-                    pause = min(2 * pause, PAUSES[1])
+                            delay = REJECTION_DELAY
+                    if self._has_settled:
+                        delay = RETRY_DELAYS[0]
+                    await trio.sleep(delay)
+                    delay = min(2 * delay, RETRY_DELAYS[1])
                 await trio.lowlevel.checkpoint()
 
     @property
-    def _took_long(self) -> bool:
-        return trio.current_time() - self._began >= LONG
+    def _has_settled(self) -> bool:
+        return trio.current_time() - self._started_at >= SETTLE_TIME
 
 
 class TlsDialer(Dialer):
@@ -109,15 +109,15 @@ class TlsDialer(Dialer):
         return self.link is not None and self.link.is_open and super().is_connected
 
     async def diagnose(self) -> None:
-        if not self.is_connected and self.trouble is None and self._took_long:
-            self.trouble = self.host.silence
+        if not self.is_connected and self.trouble is None and self._has_settled:
+            self.trouble = self.host.timeout_reason
 
     async def _connect(self) -> None:
         try:
             sock, session = await open_tls(self.host, self._tls, self._name)
         except trio.Cancelled:
-            if self._took_long:
-                self.trouble, self.is_rejected = self.host.silence, False
+            if self._has_settled:
+                self.trouble, self.is_rejected = self.host.timeout_reason, False
             raise
         with sock:
             if not self._tls.accepts(session):  # trust may have changed meanwhile
@@ -136,9 +136,7 @@ async def open_tls(host: ResolvedHost, tls: Tls, name: str) -> tuple[ssl.SSLSock
         raise NotConnected("it requires TLS, but this node has no [tls] section")
     with await host.connect() as plain, ExitStack() as undo, trio.move_on_after(HANDSHAKE_TIMEOUT):
         try:
-            sock = undo.enter_context(
-                streams.encrypted(plain, tls.context(ssl.PROTOCOL_TLS_CLIENT))
-            )
+            sock = undo.enter_context(streams.wrap_tls(plain, tls.context(ssl.PROTOCOL_TLS_CLIENT)))
             session = await _greet(sock, tls, name)
         except OSError as error:
             raise streams.explain(error, tls.unknown) from None
@@ -151,7 +149,7 @@ async def open_tls(host: ResolvedHost, tls: Tls, name: str) -> tuple[ssl.SSLSock
 async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> TlsSession:
     """Perform the handshake, verify the peer, and greet it. Raises NotConnected, OSError."""
     own = tls.own
-    await streams.shake_hands(sock)
+    await streams.handshake(sock)
     session = tls.identify(sock, own)
     if session.other.name != name:
         raise WrongCertificate(f"it was issued for {session.other.name!r}, not for {name!r}")
@@ -182,7 +180,7 @@ class PlainDialer(Dialer):
                 except NotConnected as error:
                     trouble = str(error)
             if waiting.cancelled_caught:
-                trouble = self.host.silence
+                trouble = self.host.timeout_reason
         self.trouble = trouble
 
     async def _connect(self) -> None:

@@ -21,13 +21,13 @@ from raftd.transport import troubles
 from raftd.transport.errors import NotConnected
 from raftd.wire.address import Address
 
-PATIENCE = 5.0
+CONNECT_TIMEOUT = 5.0
 """Seconds to connect to one IP address."""
-HEAD_START = 0.25
+ATTEMPT_DELAY = 0.25
 """Seconds until the next address is tried as well (RFC 8305, section 5)."""
-FRESH = 1.0
+LOOKUP_INTERVAL = 1.0
 """The minimum time between two lookups of a name, in seconds."""
-NO_ANSWER = "connection timed out"
+TIMED_OUT = "connection timed out"
 
 
 class ResolvedHost:
@@ -36,15 +36,15 @@ class ResolvedHost:
         self._scheduler = scheduler
         self._ips = [] if address.is_name else [address.host]
         self._lookup: Future[None] = Future.done(None)
-        self._looked = -math.inf
+        self._resolved_at = -math.inf
         self._first = 0
         self.unresolved = troubles.unresolved(address.host)
         """The reason to report while no IP address is known."""
 
     @property
-    def silence(self) -> str:
+    def timeout_reason(self) -> str:
         """The reason to report for a connection attempt that hangs."""
-        return NO_ANSWER if self._ips else self.unresolved
+        return TIMED_OUT if self._ips else self.unresolved
 
     def lacks(self, ip: str) -> bool:
         """Return whether the host's addresses are known, and `ip` is not one of them."""
@@ -52,7 +52,7 @@ class ResolvedHost:
 
     async def ips(self) -> list[str]:
         """Return the known IP addresses. Wait for the name server only if there are none."""
-        is_due = self._lookup.is_done and trio.current_time() >= self._looked + FRESH
+        is_due = self._lookup.is_done and trio.current_time() >= self._resolved_at + LOOKUP_INTERVAL
         if is_due and self.address.is_name:
             self._lookup = self._scheduler.in_task(self._look_up)
         if not self._ips:
@@ -81,7 +81,7 @@ class ResolvedHost:
             self._ips = await resolve(self.address.host)
         except NotConnected as error:
             self.unresolved = str(error)
-        self._looked = trio.current_time()
+        self._resolved_at = trio.current_time()
 
 
 async def resolve(host: str) -> list[str]:
@@ -100,11 +100,11 @@ async def resolve(host: str) -> list[str]:
 async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
     """Open a non-blocking connection to the first of `ips` that accepts. Raises NotConnected."""
     connected: list[socket.socket] = []
-    reasons = dict.fromkeys(sorted(ips), NO_ANSWER)
+    reasons = dict.fromkeys(sorted(ips), TIMED_OUT)
 
     async def attempt(ip: str, failed: trio.Event) -> None:
         try:
-            with trio.move_on_after(PATIENCE), trio.socket.socket(family_of(ip)) as sock:
+            with trio.move_on_after(CONNECT_TIMEOUT), trio.socket.socket(family_of(ip)) as sock:
                 await sock.connect((ip, address.port))
                 connected.append(socket.socket(fileno=sock.detach()))
                 nursery.cancel_scope.cancel()
@@ -117,7 +117,7 @@ async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
             for ip in ips:
                 failed = trio.Event()
                 nursery.start_soon(attempt, ip, failed)
-                with trio.move_on_after(HEAD_START):
+                with trio.move_on_after(ATTEMPT_DELAY):
                     await failed.wait()
         if connected:
             connected[0].setblocking(False)

@@ -27,14 +27,14 @@ REQ_GREETING = b"\0SP\0\0\x30\0\0"
 REP_GREETING = b"\0SP\0\0\x31\0\0"
 REFUSAL = b"refused:"
 """Has the same length as a greeting."""
-RECORD = 16 << 10
+RECORD_BYTES = 16 << 10
 """The maximum size of a TLS record. Reading this much leaves nothing in OpenSSL's buffer, where
 epoll would not see it."""
-PIECE = 4 * RECORD
-PIECES_IN_A_TURN = 16
-PARTING = 1.0
+CHUNK_BYTES = 4 * RECORD_BYTES
+CHUNKS_PER_TURN = 16
+CLOSE_TIMEOUT = 1.0
 """Seconds to wait for nng to close its end. It does not while it has no room for a request."""
-_NOTHING = memoryview(b"")
+_EMPTY = memoryview(b"")
 
 
 class Link:
@@ -89,10 +89,10 @@ class Link:
         is closed while it sets up the connection."""
         with suppress(OSError):
             self._outer.shutdown(socket.SHUT_RDWR)
-        with self._inner, suppress(OSError), trio.move_on_after(PARTING) as parting:
-            parting.shield = True
+        with self._inner, suppress(OSError), trio.move_on_after(CLOSE_TIMEOUT) as scope:
+            scope.shield = True
             self._inner.shutdown(socket.SHUT_WR)
-            while await streams.receive_some(self._inner, PIECE):
+            while await streams.receive_some(self._inner, CHUNK_BYTES):
                 pass
         self._listener.close()
 
@@ -107,8 +107,8 @@ class _Copier:
         self._scheduler = scheduler
         self._source = source
         self._target = target
-        self._piece = RECORD if isinstance(source, ssl.SSLSocket) else PIECE
-        self._rest = _NOTHING
+        self._chunk_bytes = RECORD_BYTES if isinstance(source, ssl.SSLSocket) else CHUNK_BYTES
+        self._unsent = _EMPTY
         self._full = trio.Event()
 
     async def run(self) -> None:
@@ -120,22 +120,22 @@ class _Copier:
                     await self._full.wait()
                 finally:
                     self._scheduler.forget(self._source)
-                await streams.send(self._target, self._rest)
-                self._rest, self._full = _NOTHING, trio.Event()
+                await streams.send(self._target, self._unsent)
+                self._unsent, self._full = _EMPTY, trio.Event()
         self._link.close()
 
     def copy(self) -> None:
-        if self._rest or not self._link.is_open:
+        if self._unsent or not self._link.is_open:
             return
         try:
-            for _ in range(PIECES_IN_A_TURN):
-                data = self._source.recv(self._piece)
+            for _ in range(CHUNKS_PER_TURN):
+                data = self._source.recv(self._chunk_bytes)
                 if not data:
                     self._link.close()
                 elif rest := streams.send_now(self._target, data):
-                    self._rest = rest
+                    self._unsent = rest
                     self._full.set()
-                if self._rest or len(data) < self._piece:
+                if self._unsent or len(data) < self._chunk_bytes:
                     return
         except (BlockingIOError, ssl.SSLWantReadError):
             pass
@@ -145,16 +145,16 @@ class _Copier:
 
 def _attach(nng: pynng.Socket) -> tuple[socket.socket, pynng.Listener]:
     """Connect a socket pair to `nng`. Return the other end, and the listener. Raises OSError."""
-    inner, given = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    with given, ExitStack() as undo:
+    inner, nng_end = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    with nng_end, ExitStack() as undo:
         undo.callback(inner.close)
         try:
             listener = nng.listen("socket://")
             undo.callback(listener.close)
-            check_err(lib.nng_listener_set_int(listener.listener, b"socket:fd", given.fileno()))
+            check_err(lib.nng_listener_set_int(listener.listener, b"socket:fd", nng_end.fileno()))
         except pynng.NNGException as error:
             raise OSError(str(error).lower()) from error
-        given.detach()
+        nng_end.detach()
         undo.pop_all()
     inner.setblocking(False)
     return inner, listener

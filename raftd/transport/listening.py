@@ -26,9 +26,9 @@ log = logging.getLogger("raftd.transport")
 
 RETRY_INTERVAL = 0.5
 """Seconds between two checks whether a missing address has appeared."""
-NAME_INTERVAL = 30.0
+RESOLVE_INTERVAL = 30.0
 """The most seconds between two checks whether a name has other addresses."""
-NAME_PATIENCE = 1.0
+RESOLVE_TIMEOUT = 1.0
 """Seconds that a starting node waits for the name server."""
 _PLACEHOLDERS = {"127.0.0.1", "127.0.1.1", "::1"}
 """What /etc/hosts gives for the host's own name, in place of a real address."""
@@ -55,22 +55,22 @@ class Listening:
 
     async def update(self) -> None:
         """Listen on the addresses that exist now. Raises CannotListen."""
-        with trio.move_on_after(NAME_PATIENCE):
+        with trio.move_on_after(RESOLVE_TIMEOUT):
             self._known = await self._host.ips()
-        wanted = _wanted(self.address, self._known)
+        wanted = _ips_to_bind(self.address, self._known)
         # A listener whose address is away for a while works again when it is back.
         for ip in self._listeners.keys() - wanted:
             self._listeners.pop(ip)()
         for ip in wanted:
-            if ip not in self._listeners and _is_here(ip):
+            if ip not in self._listeners and _is_local(ip):
                 one = msgspec.structs.replace(self.address, host=ip)
                 self._listeners[ip], port = self._listen(one)
                 self.address = msgspec.structs.replace(self.address, port=port)
         self._report(self._problem())
 
-    async def keep(self) -> None:
+    async def maintain(self) -> None:
         """Repeat `update` for as long as that can change anything."""
-        pauses = growing_pauses(NAME_INTERVAL)
+        pauses = growing_pauses(RESOLVE_INTERVAL)
         while self.address.is_name or self.is_waiting:
             await trio.sleep(RETRY_INTERVAL if self.is_waiting else next(pauses))
             try:
@@ -109,12 +109,12 @@ async def check_listen(address: str) -> None:
     """Raises CannotListen unless a node could listen on this TCP address now."""
     where = listen_address(address)
     known = []
-    with trio.move_on_after(NAME_PATIENCE), suppress(NotConnected):
+    with trio.move_on_after(RESOLVE_TIMEOUT), suppress(NotConnected):
         known = await resolve(where.host)
-    here = [ip for ip in _wanted(where, known) if _is_here(ip)]
-    if not here:
+    local = [ip for ip in _ips_to_bind(where, known) if _is_local(ip)]
+    if not local:
         raise CannotListen(f"cannot listen on {where}: this host has no such address")
-    for ip in here:
+    for ip in local:
         bind(msgspec.structs.replace(where, host=ip))[0].close()
 
 
@@ -152,14 +152,14 @@ def in_use(address: Address) -> AddressInUse:
     )
 
 
-def _wanted(address: Address, known: list[str]) -> list[str]:
+def _ips_to_bind(address: Address, known: list[str]) -> list[str]:
     """Return the IP addresses to listen on, given that `address` resolves to `known`."""
     if (
         address.is_encrypted
         and _is_public_name(address)
-        and (_PLACEHOLDERS.intersection(known) or not any(map(_is_here, known)))
+        and (_PLACEHOLDERS.intersection(known) or not any(map(_is_local, known)))
     ):
-        return ["::" if _is_here("::") else "0.0.0.0"]  # noqa: S104
+        return ["::" if _is_local("::") else "0.0.0.0"]  # noqa: S104
     return known
 
 
@@ -167,7 +167,7 @@ def _is_public_name(address: Address) -> bool:
     return address.is_name and not address.is_loopback
 
 
-def _is_here(ip: str) -> bool:
+def _is_local(ip: str) -> bool:
     """Return False if this host lacks the address. Other errors surface when the node listens."""
     try:
         with socket.socket(family_of(ip)) as probe:

@@ -25,20 +25,20 @@ from raftd.transport.dialers import Dialer, PlainDialer, TlsDialer
 from raftd.transport.errors import Unreachable
 from raftd.transport.hosts import ResolvedHost
 from raftd.transport.tls import Tls
-from raftd.transport.troubles import Losses
+from raftd.transport.troubles import LossDetector
 from raftd.wire.address import AddressError, parse
 
 log = logging.getLogger("raftd.transport")
 
-SILENCE = 2.0
+DEAD_TIMEOUT = 2.0
 """If calls fail and there was no response for this many seconds, the connection counts as dead.
 After an outage of about a second, TCP retransmits within 1.7 s. A new connection would take longer,
 because its first packet would be lost, and sessions with a short TTL would expire meanwhile."""
-PACE = 64 << 10
+EXPECTED_RATE = 64 << 10
 """Bytes per second that a link is expected to carry."""
-SLOWEST = 4 << 10
+MIN_RATE = 4 << 10
 """The lower limit of that rate, which halves whenever a bulk request times out."""
-PATIENCE = (1.0, 6.0)
+DIAL_TIMEOUTS = (1.0, 6.0)
 """The initial and the maximum timeout of a connection attempt, in seconds."""
 RECONNECT_MS = (20, 500)
 """nng's first and longest pause after a refused attempt to connect."""
@@ -81,28 +81,28 @@ class CallSlot:
     def _expire(self) -> None:
         """Fail the call, because it has timed out."""
         sent = self._context.stop_sending()
-        self._peer.unanswered(self)
-        why = f"{self._peer.who} did not respond within {self._timeout:.1f} s"
+        self._peer.timed_out(self)
+        why = f"{self._peer.label} did not respond within {self._timeout:.1f} s"
         self._future.fail(Unreachable(why, sent=sent))
 
     def close(self) -> None:
         self._context.close()
 
-    def end(self) -> None:
+    def abort(self) -> None:
         """Fail the call, because the peer is closed."""
         self._lost(pynng.Closed("Object closed", 0))
 
-    def _answered(self, answer: bytes, _: int) -> None:
+    def _answered(self, response: bytes, _: int) -> None:
         future = self._future
         self._timer.cancel()
         self._peer.answered(self)
-        future.set(answer)
+        future.set(response)
 
     def _lost(self, error: pynng.NNGException) -> None:
         sent = self._context.stop_sending()
         self._timer.cancel()
         self._peer.lost(self)
-        why = f"the connection to {self._peer.who} was lost: {str(error).lower()}"
+        why = f"the connection to {self._peer.label} was lost: {str(error).lower()}"
         self._future.fail(Unreachable(why, sent=sent))
 
 
@@ -120,11 +120,11 @@ class Peer:
         *,
         allow_plaintext: bool = False,
         host: ResolvedHost | None = None,
-        losses: Losses | None = None,
+        losses: LossDetector | None = None,
     ) -> None:
         """`host` and `losses` are shared with another connection to this peer, if there is one."""
         self.address = address
-        self.who = f"{name} ({address})"
+        self.label = f"{name} ({address})"
         self._max_message_bytes = max_message_bytes
         self._scheduler = scheduler
         self._socket = pynng.Req0(
@@ -134,29 +134,29 @@ class Peer:
             reconnect_time_max=RECONNECT_MS[1],
         )
         self.dialer: Dialer | None = None
-        self._forbidden: str | None = None
+        self._address_error: str | None = None
         """Why there is no dialer."""
         try:
             host = host or ResolvedHost(scheduler, parse(address))
         except AddressError:
-            self._forbidden = "it has an invalid address"
+            self._address_error = "it has an invalid address"
         else:
             if host.address.is_encrypted:
                 self.dialer = TlsDialer(scheduler, self._socket, host, tls, name)
             elif allow_plaintext or not host.address.is_plaintext:
                 self.dialer = PlainDialer(scheduler, self._socket, host)
             else:
-                self._forbidden = _PLAINTEXT
-        self.losses = losses or Losses()
-        self._said: str | None = None
+                self._address_error = _PLAINTEXT
+        self.losses = losses or LossDetector()
+        self._logged: str | None = None
         """The trouble that was last logged."""
         self._idle: list[CallSlot] = []
         self._busy: set[CallSlot] = set()
-        self.under_way = 0
+        self.in_flight = 0
         """Bytes of the requests that have no response yet."""
         self._dialed = trio.current_time()
-        self._patience = PATIENCE[0]
-        self._pace = PACE
+        self._dial_timeout = DIAL_TIMEOUTS[0]
+        self._rate = EXPECTED_RATE
         self._unanswered_since: float | None = None
         self._closed = False
 
@@ -164,7 +164,7 @@ class Peer:
     def trouble(self) -> str | None:
         """Why there is no connection, if that is known."""
         if self.dialer is None:
-            return self._forbidden
+            return self._address_error
         return None if self.dialer.is_connected else self.dialer.trouble
 
     def call(self, request: bytes, timeout: float, *, bulk: bool = False) -> Future[bytes]:
@@ -177,9 +177,9 @@ class Peer:
             self._unanswered_since = trio.current_time()
         slot = self._idle.pop() if self._idle else CallSlot(self, self._scheduler, self._socket)
         self._busy.add(slot)
-        self.under_way += len(request)
+        self.in_flight += len(request)
         if bulk:
-            timeout += self.under_way / self._pace
+            timeout += self.in_flight / self._rate
         future = slot.call(request, timeout, bulk=bulk)
         if self.dialer is not None and self.dialer.link is not None:
             self.dialer.link.flush()
@@ -188,21 +188,21 @@ class Peer:
     def answered(self, slot: CallSlot) -> None:
         self.losses.answered(slot.size, bulk=slot.bulk)
         self._unanswered_since = None
-        self._patience = PATIENCE[0]
-        if slot.bulk and self._pace < PACE:
-            self._pace = min(2 * self._pace, PACE)
-        self._ended(slot)
+        self._dial_timeout = DIAL_TIMEOUTS[0]
+        if slot.bulk and self._rate < EXPECTED_RATE:
+            self._rate = min(2 * self._rate, EXPECTED_RATE)
+        self._release(slot)
         if not self._closed and len(self._idle) < _IDLE_LIMIT:
             self._idle.append(slot)
         else:
             slot.close()
 
-    def unanswered(self, slot: CallSlot) -> None:
+    def timed_out(self, slot: CallSlot) -> None:
         since = self._unanswered_since
-        silence = SILENCE + self.under_way / self._pace
+        dead_timeout = DEAD_TIMEOUT + self.in_flight / self._rate
         if slot.bulk:
-            self._pace = max(self._pace // 2, SLOWEST)
-        if since is not None and trio.current_time() - since >= silence:
+            self._rate = max(self._rate // 2, MIN_RATE)
+        if since is not None and trio.current_time() - since >= dead_timeout:
             self._dial()
         self.lost(slot)
 
@@ -210,21 +210,21 @@ class Peer:
         """End a call without a response. Its context might still receive one, so it is closed."""
         if slot.bulk:  # others may wait for a quorum
             self.losses.lost(slot.size)
-        self._ended(slot)
+        self._release(slot)
         slot.close()
 
     async def diagnose_connection(self) -> None:
         """If there is no connection, find out why, and log it."""
         if self.dialer is not None:
             await self.dialer.diagnose()
-            if self.dialer.is_connected and self._said is not None:
-                log.info("reconnected to %s", self.who)
-                self._said = None
-        if self.trouble not in {None, self._said} and not self._closed:
-            self._said = self.trouble
-            log.warning("cannot connect to %s: %s", self.who, self._said)
+            if self.dialer.is_connected and self._logged is not None:
+                log.info("reconnected to %s", self.label)
+                self._logged = None
+        if self.trouble not in {None, self._logged} and not self._closed:
+            self._logged = self.trouble
+            log.warning("cannot connect to %s: %s", self.label, self._logged)
 
-    def review(self, tls: Tls) -> None:
+    def revalidate(self, tls: Tls) -> None:
         """Reconnect after a change of keys or trust, unless the connection is still acceptable."""
         if not isinstance(self.dialer, TlsDialer):
             return
@@ -232,7 +232,7 @@ class Peer:
         if link is not None and not tls.accepts(link.session):
             link.close()
             for slot in list(self._busy):  # a response that has just arrived must not count
-                slot.end()
+                slot.abort()
         if link is None or not link.is_open:
             self._dial()
 
@@ -242,26 +242,26 @@ class Peer:
         while self._idle:
             self._idle.pop().close()
         for slot in list(self._busy):
-            slot.end()
+            slot.abort()
         (self.dialer or self._socket).close()
 
-    def _ended(self, slot: CallSlot) -> None:
+    def _release(self, slot: CallSlot) -> None:
         if slot in self._busy:
             self._busy.remove(slot)
-            self.under_way -= slot.size
+            self.in_flight -= slot.size
 
     def refusal(self, request: bytes) -> str | None:
         """Return why `request` cannot be sent now, or None. Restart a slow connection attempt."""
         if len(request) > self._max_message_bytes:
-            return f"a message of {len(request)} bytes is too large for {self.who}"
+            return f"a message of {len(request)} bytes is too large for {self.label}"
         if self.dialer is None:
-            return f"{self.who}: {self._forbidden}"
+            return f"{self.label}: {self._address_error}"
         if not self.dialer.is_connected:
-            if trio.current_time() - self._dialed > self._patience:
-                self._patience = min(2 * self._patience, PATIENCE[1])
-                self._pace = PACE  # the peer is down, not slow
+            if trio.current_time() - self._dialed > self._dial_timeout:
+                self._dial_timeout = min(2 * self._dial_timeout, DIAL_TIMEOUTS[1])
+                self._rate = EXPECTED_RATE  # the peer is down, not slow
                 self._dial()
-            return f"{self.who} is not connected{f': {self.trouble}' if self.trouble else ''}"
+            return f"{self.label} is not connected{f': {self.trouble}' if self.trouble else ''}"
         return None
 
     def _dial(self) -> None:

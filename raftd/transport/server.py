@@ -24,30 +24,30 @@ from pynng.sockaddr import In6Addr, InAddr
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport.acceptor import Acceptor
+from raftd.transport.anonymous import AnonymousServer
 from raftd.transport.connections import Connection, Connections
 from raftd.transport.contexts import Context
 from raftd.transport.errors import CannotListen
-from raftd.transport.guests import Guests
 from raftd.transport.link import Link
 from raftd.transport.listening import Listen, Listening, Stop, in_use, listen_address
 from raftd.transport.tls import Tls
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire import codec
 from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.transport")
 
-Handler = Callable[[bytes, Certified | None], Future[bytes | None]]
+Handler = Callable[[bytes, VerifiedPeer | None], Future[bytes | None]]
 """Takes a request, and its sender if the connection is encrypted. Returns the response."""
 
 MAX_CONNECTIONS = 256
 """Far more than the members need, and far fewer than the files that a process may open."""
 FREE_RECEIVERS = 48
-ANSWER_TIMEOUT = 5.0
+SEND_TIMEOUT = 5.0
 """Seconds until a response must fit into the connection's buffers."""
-PAUSES = (0.001, 0.05)
+POLL_DELAYS = (0.001, 0.05)
 """The initial and the maximum delay between two checks whether a response was sent, in seconds."""
-_PAUSE_AFTER_FAILURE = 0.1
+_RETRY_DELAY = 0.1
 _ROUTING_BYTES = 64
 """Room for nng's own request header, which counts as part of a message."""
 
@@ -62,7 +62,7 @@ class Receiver:
         self._pipe_id = 0
         self._link: Link | None = None
         self._deadline = 0.0
-        self._pause = 0.0
+        self._delay = 0.0
         self._timer = Timer(bool)
         self._context.receive()
 
@@ -70,14 +70,14 @@ class Receiver:
         self._timer.cancel()
         self._context.close()
 
-    def _look(self) -> None:
+    def _poll_send(self) -> None:
         """After a pause, wait longer for the response to be sent, or receive the next request."""
         try:
             done = self._context.has_sent()
         except pynng.NNGException:
             done = True  # the sender has disconnected
         if not done and trio.current_time() < self._deadline:
-            self._wait(min(2 * self._pause, PAUSES[1]))
+            self._wait(min(2 * self._delay, POLL_DELAYS[1]))
             return
         if not done:
             log.warning("closed a peer connection that does not read its responses")
@@ -85,16 +85,16 @@ class Receiver:
             self._server.connections.close(self._pipe_id)
         self._context.receive()
 
-    def _wait(self, pause: float) -> None:
-        self._pause = pause
-        self._timer = self._server.scheduler.at(trio.current_time() + pause, self._look)
+    def _wait(self, delay: float) -> None:
+        self._delay = delay
+        self._timer = self._server.scheduler.at(trio.current_time() + delay, self._poll_send)
 
     def _failed(self, error: pynng.NNGException) -> None:
         if isinstance(error, pynng.Closed):
             self._context.close()
         else:  # out of memory, for example
             log.warning("cannot receive requests from peers: %s", str(error).lower())
-            self._wait(_PAUSE_AFTER_FAILURE)
+            self._wait(_RETRY_DELAY)
 
     def _received(self, request: bytes, pipe_id: int) -> None:
         self._pipe_id = pipe_id
@@ -114,29 +114,29 @@ class Receiver:
         except Exception as error:
             future = Future.failed(error)
         self._server.count_waiting(1)
-        future.when_done(self._answer)
+        future.when_done(self._respond)
 
-    def _answer(self, future: Future[bytes | None]) -> None:
+    def _respond(self, future: Future[bytes | None]) -> None:
         self._server.count_waiting(-1)
         try:
-            answer = future.result()
+            response = future.result()
         except Exception:
             log.exception("failed to handle a request from a peer")
-            answer = None
-        if answer is not None and len(answer) > self._server.max_message_bytes:
+            response = None
+        if response is not None and len(response) > self._server.max_message_bytes:
             log.error(
                 "dropped a response of %d bytes: the message size limit is %d bytes",
-                len(answer),
+                len(response),
                 self._server.max_message_bytes,
             )
-            answer = None
+            response = None
         try:
-            has_left = answer is None or self._context.send(answer)
+            is_sent = response is None or self._context.send(response)
             if self._link is not None:
                 self._link.flush()
-            if not has_left:
-                self._deadline = trio.current_time() + ANSWER_TIMEOUT
-                self._wait(PAUSES[0])
+            if not is_sent:
+                self._deadline = trio.current_time() + SEND_TIMEOUT
+                self._wait(POLL_DELAYS[0])
                 return
         except pynng.NNGException:
             pass  # the sender has disconnected
@@ -206,24 +206,26 @@ class Server:
             return socket.inet_ntop(socket.AF_INET6, remote.addr).removeprefix("::ffff:")
         return None
 
-    async def listen(self, nursery: trio.Nursery, url: str, tls: Tls, guests: Guests) -> str:
+    async def listen(
+        self, nursery: trio.Nursery, url: str, tls: Tls, anonymous: AnonymousServer
+    ) -> str:
         """Listen on `url`, now or when the host has that address. Return `url`, with the actual
         port in place of 0. `nursery` must exit before `close`. Raises CannotListen."""
         address = listen_address(url)
         if address.path:
-            self._keep_private(Path(address.path))
-            self._listen_plainly(address)
+            self._restrict_access(Path(address.path))
+            self._listen_plaintext(address)
             return url
-        listen: Listen = self._listen_plainly
+        listen: Listen = self._listen_plaintext
         if address.is_encrypted:
-            acceptor = Acceptor(self.scheduler, nursery, self._socket, tls, guests)
+            acceptor = Acceptor(self.scheduler, nursery, self._socket, tls, anonymous)
             self.links, listen = acceptor.links, acceptor.listen
         self._listening = Listening(self.scheduler, address, listen)
         await self._listening.update()
-        nursery.start_soon(self._listening.keep)
+        nursery.start_soon(self._listening.maintain)
         return str(self._listening.address)
 
-    def _listen_plainly(self, address: Address) -> tuple[Stop, int]:
+    def _listen_plaintext(self, address: Address) -> tuple[Stop, int]:
         try:
             listener = self._socket.listen(str(address))
         except pynng.AddressInUse as error:
@@ -232,7 +234,7 @@ class Server:
             raise CannotListen(f"cannot listen on {address}: {str(error).lower()}") from error
         return listener.close, listen_address(listener.url).port
 
-    def _keep_private(self, path: Path) -> None:
+    def _restrict_access(self, path: Path) -> None:
         """Restrict the socket to this user. nng replaces a stale socket, but it would also replace
         any other file, so that raises CannotListen."""
         if path.exists() and not path.is_socket():
@@ -241,7 +243,7 @@ class Server:
             )
         check_err(lib.nng_socket_set_int(self._socket.socket, b"ipc:permissions", 0o600))
 
-    def answer(self, handler: Handler, receivers: int) -> None:
+    def serve(self, handler: Handler, receivers: int) -> None:
         """Handle up to `receivers` requests at a time, until closed."""
         self._unused = (Receiver(self, self._socket, handler) for _ in range(receivers))
         self.count_waiting(0)

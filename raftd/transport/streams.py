@@ -23,8 +23,8 @@ _UNKNOWN_ISSUER = {18, 19, 20, 21, 30}
 """OpenSSL's X509_V_ERR_ codes for a certificate whose issuer is unknown."""
 
 
-def encrypted(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
-    """Wrap a TCP connection in TLS, and take ownership of it. Call `shake_hands` next."""
+def wrap_tls(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
+    """Wrap a TCP connection in TLS, and take ownership of it. Call `handshake` next."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -33,13 +33,13 @@ def encrypted(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
     return context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)
 
 
-async def shake_hands(sock: ssl.SSLSocket) -> None:
+async def handshake(sock: ssl.SSLSocket) -> None:
     await _when_ready(sock, sock.do_handshake)
 
 
-async def receive_some(sock: socket.socket, most: int) -> bytes:
-    """Receive up to `most` bytes. Return b"" at the end of the stream."""
-    return await _when_ready(sock, lambda: sock.recv(most))
+async def receive_some(sock: socket.socket, limit: int) -> bytes:
+    """Receive up to `limit` bytes. Return b"" at the end of the stream."""
+    return await _when_ready(sock, lambda: sock.recv(limit))
 
 
 async def receive(sock: socket.socket, count: int) -> bytes:

@@ -20,7 +20,7 @@ from raftd.config import revocation, x509
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.open_files import from_reserve
 from raftd.transport.errors import WrongCertificate
-from raftd.transport.trust import Certified, OwnKey, Trust
+from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 
 log = logging.getLogger("raftd.transport")
 
@@ -38,7 +38,7 @@ class TlsSession(msgspec.Struct, frozen=True):
     """This node's certificate, in PEM form."""
     chain: tuple[bytes, ...]
     """The peer's certificate, followed by its issuers."""
-    other: Certified
+    other: VerifiedPeer
 
 
 class Tls:
@@ -115,20 +115,20 @@ class Tls:
         WrongCertificate."""
         chain, details = verified_chain(sock)
         if (name := self.trust.listed.get(chain[0])) is not None:
-            return TlsSession(own, chain, Certified(name, chain[0]))
+            return TlsSession(own, chain, VerifiedPeer(name, chain[0]))
         names = x509.common_names(details[0])
         if len(names) != 1:
             raise WrongCertificate("it must have exactly one common name, the name of the member")
-        session = TlsSession(own, chain, Certified(names[0]))
-        if why := self._objection(session) or self._untimely(chain):
+        session = TlsSession(own, chain, VerifiedPeer(names[0]))
+        if why := self._trust_error(session) or self._validity_error(chain):
             raise WrongCertificate(why)
         return session
 
     def accepts(self, session: TlsSession) -> bool:
         """Return whether a connection may stay open. Dates are checked only in the handshake."""
-        return session.own == self.own and self._objection(session) is None
+        return session.own == self.own and self._trust_error(session) is None
 
-    def _objection(self, session: TlsSession) -> str | None:
+    def _trust_error(self, session: TlsSession) -> str | None:
         if not self.trust.accepts(session.other):
             return NOT_LISTED
         if session.other.certificate:
@@ -143,7 +143,7 @@ class Tls:
             return revocation.REVOKED
         return None
 
-    def _untimely(self, chain: tuple[bytes, ...]) -> str | None:
+    def _validity_error(self, chain: tuple[bytes, ...]) -> str | None:
         """Return why the chain is not valid at this time, or None. A CA that has a valid renewal
         passes, because OpenSSL may have chosen the expired certificate although it has both."""
         now = time.time()

@@ -20,26 +20,26 @@ from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
-from raftd.transport import guests, troubles
+from raftd.transport import anonymous, troubles
 from raftd.transport.dialers import Dialer, TlsDialer, open_tls
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
 from raftd.transport.peer import Peer
 from raftd.transport.server import MAX_CONNECTIONS, Handler, Server
 from raftd.transport.tls import Tls
-from raftd.transport.trust import Certified, OwnKey, Trust, fingerprint
+from raftd.transport.trust import OwnKey, Trust, VerifiedPeer, fingerprint
 
 __all__ = ["AddressInUse", "CannotListen", "Handler", "Transport", "Unreachable"]
 
 log = logging.getLogger("raftd.transport")
 
-MUCH = 16 << 10
+CONGESTION_BYTES = 16 << 10
 """While this many bytes are in flight, other requests use a second connection. Sending them takes
 half a second on the slowest link."""
 RECEIVERS = 48
 """How many requests are handled concurrently. Further requests wait."""
-LOOK_INTERVAL = 5.0
+DIAGNOSIS_INTERVAL = 5.0
 """Seconds between two diagnoses of the peers that are not connected."""
-TRIAL_TIMEOUT = 1.0
+PROBE_TIMEOUT = 1.0
 """Seconds to wait for the members' certificates while a new revocation list is checked."""
 
 
@@ -68,7 +68,7 @@ class Transport:
         the number of requests handled at a time. `max_connections` limits the connections from
         peers."""
         self._tls = Tls(credentials, own_key)
-        self._guests = guests.Guests()
+        self._anonymous = anonymous.AnonymousServer()
         self.address = listen
         self._max_message_bytes = max_message_bytes
         self._max_connections = max_connections
@@ -76,7 +76,7 @@ class Transport:
         self._allow_plaintext = allow_plaintext
         self._scheduler = scheduler
         self._peers: dict[str, Peer] = {}
-        self._beside: dict[str, Peer] = {}
+        self._secondary: dict[str, Peer] = {}
         """Second connections, by the name of the peer."""
         self._serving = trio.CancelScope()
         self._server: Server | None = None
@@ -104,14 +104,14 @@ class Transport:
             async with trio.open_nursery() as nursery:
                 try:
                     if url := self.address:
-                        self.address = await server.listen(nursery, url, self._tls, self._guests)
+                        self.address = await server.listen(nursery, url, self._tls, self._anonymous)
                 except CannotListen as error:
                     failure = error  # the nursery would wrap it in a group
                     nursery.cancel_scope.cancel()
                 else:
-                    server.answer(handler, self._receivers)
+                    server.serve(handler, self._receivers)
                     task_status.started()
-                    await self._look_for_trouble()
+                    await self._diagnose_peers()
         if failure is not None:
             raise failure
 
@@ -120,39 +120,39 @@ class Transport:
         server = self._server
         return (server.origin(server.handled) if server else None) or ""
 
-    def answer_guests(self, handler: guests.GuestHandler) -> None:
+    def serve_anonymous(self, handler: anonymous.AnonymousHandler) -> None:
         """Let callers without a certificate send one request, while any certificate is listed."""
-        self._guests.handler = handler
+        self._anonymous.handler = handler
 
-    async def ask_as_guest(self, name: str, request: bytes) -> bytes:
+    async def call_anonymous(self, name: str, request: bytes) -> bytes:
         """Send a request to a peer whose certificate is listed, without presenting a certificate.
         Raises Unreachable."""
         if name not in self._peers:
             raise NotConnected(f"the address of {name} is unknown")
         listed = self._tls.trust.listed
         expected = [fingerprint(each) for each, owner in listed.items() if owner == name]
-        return await guests.ask(self._peers[name].address, expected, request)
+        return await anonymous.call(self._peers[name].address, expected, request)
 
     def set_trust(self, trust: Trust) -> None:
         """Accept these certificates from now on, and close the connections of all others."""
         if trust != self._tls.trust:
             self._tls.set_trust(trust)
-            self._review()
+            self._revalidate()
 
     def use_key(self, own_key: OwnKey) -> None:
         """Use this key from now on, and replace the connections that were opened with another.
         Raises CredentialsError if it cannot be used; then the old one stays in use."""
         if own_key != self._tls.own_key:
             self._tls.use(self._tls.credentials, own_key)
-            self._review()
+            self._revalidate()
 
-    def _review(self) -> None:
+    def _revalidate(self) -> None:
         if self._server is not None and self._server.links is not None:
             for link in self._server.links.values():
                 if not self._tls.accepts(link.session):
                     link.close()
-        for peer in (*self._peers.values(), *self._beside.values()):
-            peer.review(self._tls)
+        for peer in (*self._peers.values(), *self._secondary.values()):
+            peer.revalidate(self._tls)
 
     def renew(self, credentials: Credentials) -> None:
         """Use new credentials, with the newest revocation list. Close each connection on which
@@ -167,7 +167,7 @@ class Transport:
             return
         self._tls.use(credentials, self._tls.own_key)
         log.info("the certificates or the certificate revocation list changed")
-        self._review()
+        self._revalidate()
 
     def refuse_revoked(self, revoked: str) -> None:
         """Apply the cluster's certificate revocation list."""
@@ -187,26 +187,26 @@ class Transport:
         trial = Tls(
             msgspec.structs.replace(self._tls.credentials, revoked=revoked), self._tls.own_key
         )
-        cut_off: list[str] = []
+        affected: list[str] = []
 
-        async def look(name: str, dialer: Dialer) -> None:
+        async def probe(name: str, dialer: Dialer) -> None:
             try:
                 (await open_tls(dialer.host, trial, name))[0].close()
             except NotConnected as error:
                 if str(error).endswith(revocation.REVOKED):
-                    cut_off.append(name)
+                    affected.append(name)
 
-        with trio.move_on_after(TRIAL_TIMEOUT):
+        with trio.move_on_after(PROBE_TIMEOUT):
             async with trio.open_nursery() as nursery:
                 for name, peer in self._peers.items():
                     if isinstance(peer.dialer, TlsDialer):
-                        nursery.start_soon(look, name, peer.dialer)
-        if cut_off:
-            raise CredentialsError(revocation.cuts_off(", ".join(sorted(cut_off))))
+                        nursery.start_soon(probe, name, peer.dialer)
+        if affected:
+            raise CredentialsError(revocation.cuts_off(", ".join(sorted(affected))))
 
-    async def _look_for_trouble(self) -> None:
+    async def _diagnose_peers(self) -> None:
         while True:
-            await trio.sleep(LOOK_INTERVAL)
+            await trio.sleep(DIAGNOSIS_INTERVAL)
             for peer in list(self._peers.values()):
                 await peer.diagnose_connection()
 
@@ -220,7 +220,7 @@ class Transport:
 
     def remove_peer(self, name: str) -> None:
         """Forget this peer. Calls to it that are in progress fail."""
-        for connections in (self._peers, self._beside):
+        for connections in (self._peers, self._secondary):
             known = connections.pop(name, None)
             if known is not None:
                 known.close()
@@ -258,7 +258,7 @@ class Transport:
         dialer = self._dialer(name)
         return dialer is not None and dialer.is_rejected
 
-    def certified(self, name: str) -> Certified | None:
+    def certified(self, name: str) -> VerifiedPeer | None:
         """Return the peer's verified identity, or None without TLS or before it first connects."""
         dialer = self._dialer(name)
         return dialer.link.session.other if dialer is not None and dialer.link is not None else None
@@ -281,12 +281,16 @@ class Transport:
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
             return Future.failed(NotConnected("this node is waiting for its listen address"))
-        if known.under_way + len(request) >= MUCH:
-            beside = self._beside.get(peer)
-            if beside is None:  # connect now: soon the packets for it would wait, or be lost
-                beside = self._beside[peer] = self._peer(peer, known.address)
-            if known.under_way >= MUCH and not bulk and beside.refusal(request) is None:
-                known = beside
+        if known.in_flight + len(request) >= CONGESTION_BYTES:
+            secondary = self._secondary.get(peer)
+            if secondary is None:  # connect now: soon the packets for it would wait, or be lost
+                secondary = self._secondary[peer] = self._peer(peer, known.address)
+            if (
+                known.in_flight >= CONGESTION_BYTES
+                and not bulk
+                and secondary.refusal(request) is None
+            ):
+                known = secondary
         return known.call(request, timeout, bulk=bulk)
 
     def _peer(self, name: str, address: str) -> Peer:

@@ -11,10 +11,10 @@ import re
 
 import trio
 
-ONE_PACKET = 1200
+PACKET_BYTES = 1200
 """Bytes. A message up to this size fits the MTU of every link, since IPv6 requires 1280."""
-_LOSSES = 2
-_REMEMBERED_S = 300.0
+_MIN_LOSSES = 2
+_LOSS_WINDOW_S = 300.0
 """How long a loss counts. It exceeds the longest timeout for one message of the default size."""
 
 _UNRESOLVED = "this host cannot resolve the name "
@@ -45,7 +45,7 @@ def loses_large(trouble: str) -> bool:
     return _LOSES_LARGE in trouble
 
 
-class Losses:
+class LossDetector:
     """Detects that a peer responds to small requests but not to large ones, as with a wrong MTU.
 
     `trouble` is set if, repeatedly, a large request was lost and a later small one got a response.
@@ -61,10 +61,10 @@ class Losses:
         """Whether any request got a response since the last loss."""
 
     def lost(self, size: int) -> None:
-        if size <= ONE_PACKET:
+        if size <= PACKET_BYTES:
             return
         now = trio.current_time()
-        if now - self._lost_at > _REMEMBERED_S:
+        if now - self._lost_at > _LOSS_WINDOW_S:
             self._size = self._count = 0
         self._size = min(size, self._size or size)
         self._lost_at, self._has_answered = now, False
@@ -78,6 +78,6 @@ class Losses:
 
     @property
     def trouble(self) -> str | None:
-        if self._count < _LOSSES or trio.current_time() - self._lost_at > _REMEMBERED_S:
+        if self._count < _MIN_LOSSES or trio.current_time() - self._lost_at > _LOSS_WINDOW_S:
             return None
         return f"{_LOSES_LARGE}{self._size} bytes or more"

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 import msgspec
 
 
-class Certified(msgspec.Struct, frozen=True):
+class VerifiedPeer(msgspec.Struct, frozen=True):
     """The member at the other end of an encrypted connection."""
 
     name: str
@@ -26,7 +26,7 @@ class Trust(msgspec.Struct, frozen=True):
     by_authority: frozenset[str] | None = None
     """The members that may present a certificate from the CA. None allows any name."""
 
-    def accepts(self, other: Certified) -> bool:
+    def accepts(self, other: VerifiedPeer) -> bool:
         if other.certificate:
             return self.listed.get(other.certificate) == other.name
         return self.by_authority is None or other.name in self.by_authority

@@ -1,4 +1,4 @@
-"""Join tokens, and the messages of guests, which are hosts without a listed certificate.
+"""Join tokens, and the messages of anonymous callers: hosts without a listed certificate.
 
 A token is `raftd1_` and then, in URL-safe base64 without padding, an `Invitation` in msgpack and
 the crc32 of that (4 bytes, little-endian). White space in it is ignored. A request and its response
@@ -89,19 +89,19 @@ class RemovedResponse(msgspec.Struct, frozen=True, tag="removed!"):
     removed_at: Counter
 
 
-GuestRequest = JoinRequest | RemovedRequest
-GuestResponse = JoinResponse | JoinRefused | RemovedResponse
+AnonymousRequest = JoinRequest | RemovedRequest
+AnonymousResponse = JoinResponse | JoinRefused | RemovedResponse
 
 
-def encode(message: GuestRequest | GuestResponse) -> bytes:
+def encode(message: AnonymousRequest | AnonymousResponse) -> bytes:
     return msgspec.msgpack.encode(message)
 
 
-def decode(data: bytes) -> GuestRequest | GuestResponse | None:
-    """Decode a message of or for a guest. Return None if the bytes are invalid."""
+def decode(data: bytes) -> AnonymousRequest | AnonymousResponse | None:
+    """Decode an anonymous request or its response. Return None if the bytes are invalid."""
     try:
-        message: GuestRequest | GuestResponse = msgspec.msgpack.decode(
-            data, type=GuestRequest | GuestResponse
+        message: AnonymousRequest | AnonymousResponse = msgspec.msgpack.decode(
+            data, type=AnonymousRequest | AnonymousResponse
         )
     except (ValueError, RecursionError):
         return None

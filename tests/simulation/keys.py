@@ -150,14 +150,16 @@ class Keys:
         contact = self._random.choice(invitation.contacts)
         host = self._world.nodes.get(address.parse(contact.address).host)
         process = host and host.process
-        if not process or process.port.guests is None:
+        if not process or process.port.anonymous is None:
             return None
         if not fingerprint(process.port.shown.certificate).startswith(contact.fingerprints):
             return None
         secret = secret or invitation.secret
         request = JoinRequest(invitation.name, secret, certificate, features.SUPPORTED, has_data)
         with suppress(*EXPECTED_ERRORS):
-            answer = await process.order(process.port.guests, joining.encode(request), "192.0.2.9")
+            answer = await process.order(
+                process.port.anonymous, joining.encode(request), "192.0.2.9"
+            )
             return joining.decode(answer)
         return None
 

@@ -20,7 +20,7 @@ from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.state_machine import features
 from raftd.transport.transport import RECEIVERS, Unreachable
-from raftd.transport.trust import Certified, OwnKey, Trust
+from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 from raftd.wire import codec
 from raftd.wire.client_messages import ForwardRequest, SessionsRequest
 from tests.simulation.threads import Killed
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 REFUSED_QUICKLY = 0.5
 """Share of requests to a node that is down whose sender learns of it at once."""
 Vote = RequestVoteRequest | RequestVoteResponse
-Handler = Callable[[bytes, Certified | None], Future[bytes | None]]
+Handler = Callable[[bytes, VerifiedPeer | None], Future[bytes | None]]
 
 
 class Call:
@@ -70,13 +70,13 @@ class Port:
         self.handler: Handler | None = None
         self.receivers = RECEIVERS
         """Those that are free. Without one, a request is lost."""
-        self.guests = None
+        self.anonymous = None
         self.is_closing = False
         """Whether `serve` has ended. The real transport then sends no more requests."""
-        self.shown: Certified | None = None
+        self.shown: VerifiedPeer | None = None
         """Its own certificate. None without TLS."""
         self.trust = Trust()
-        self.answering: dict[str, Certified | None] = {}
+        self.answering: dict[str, VerifiedPeer | None] = {}
         self.refusing: set[str] = set()
 
     async def serve(
@@ -145,29 +145,29 @@ class Port:
         self.trust = trust
 
     def use_key(self, key: OwnKey) -> None:
-        self.shown = Certified(self._process.name, key.certificate)
+        self.shown = VerifiedPeer(self._process.name, key.certificate)
         self._process.world.count("new key")
         self.break_connections()
 
-    def certified(self, name: str) -> Certified | None:
+    def certified(self, name: str) -> VerifiedPeer | None:
         return self.answering.get(name)
 
     def is_refused_by(self, name: str) -> bool:
         return name in self.refusing
 
-    def answer_guests(self, handler) -> None:
-        self.guests = handler
+    def serve_anonymous(self, handler) -> None:
+        self.anonymous = handler
 
-    async def ask_as_guest(self, name: str, request: bytes) -> bytes:
+    async def call_anonymous(self, name: str, request: bytes) -> bytes:
         other = self._process.world.nodes[name].process
         is_cut = {(name, self._process.name), (self._process.name, name)} & self._network.cut
-        if other and other.port.guests and not is_cut and self.trust.accepts(other.port.shown):
+        if other and other.port.anonymous and not is_cut and self.trust.accepts(other.port.shown):
             call = Call(self._process, name, request)
-            answer = other.order(other.port.guests, request, "192.0.2.9")
+            answer = other.order(other.port.anonymous, request, "192.0.2.9")
             answer.when_done(partial(self._process.enter, call.answer.follow))
             with suppress(Killed):
                 return await call.answer
-        raise Unreachable(f"{name} takes no guests")
+        raise Unreachable(f"{name} accepts no anonymous requests")
 
 
 class Network:
@@ -288,7 +288,7 @@ class Network:
                 end = partial(call.fail, "the connection was closed")
             self._carry(process.name, call.sender.name, self._end, call, end, late=late)
 
-    def _take_answer(self, call: Call, shown: Certified | None, data: bytes) -> None:
+    def _take_answer(self, call: Call, shown: VerifiedPeer | None, data: bytes) -> None:
         if self._world.keys.accepts(call.sender, shown):
             call.sender.port.answering[call.to] = shown
             call.succeed(data)

@@ -26,7 +26,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import Disk, DiskFull
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from tests.raftd.storage.simulation import Crashed
 from tests.simulation.host import NOON, Host
 from tests.simulation.loop_guard import GuardedMachine
@@ -92,7 +92,7 @@ class Process:
         self.log: ShadowLog = host.durable.log.copy()
         self.port = Port(self, world.network)
         if world.plan.tls:
-            self.port.shown = Certified(host.name, host.keys.keyring.certificate)
+            self.port.shown = VerifiedPeer(host.name, host.keys.keyring.certificate)
         self._scope = trio.CancelScope()
         self._asked: dict[Future[Any], None] = {}
         machine.watch = self._applied

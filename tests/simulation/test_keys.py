@@ -98,7 +98,7 @@ def test_no_request_without_the_secret_changes_or_shows_anything():
                 place = random.randrange(len(data))
                 data[place : place + random.randrange(3)] = random.randbytes(random.randrange(3))
             if token.secret not in data:
-                answer = await leader.port.guests(bytes(data), "192.0.2.9")
+                answer = await leader.port.anonymous(bytes(data), "192.0.2.9")
                 kinds.add(answer and joining.decode(answer).kind)
         assert kinds == {None, "unknown"}
         assert leader.state.log.last_index == last_index

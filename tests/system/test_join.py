@@ -16,7 +16,7 @@ import trio
 from raftd.config import config
 from raftd.setup import new_host
 from raftd.setup.local_node import LocalNode
-from raftd.transport import guests
+from raftd.transport import anonymous
 from raftd.wire import joining
 from tests.support.certificates import make, needs_openssl
 from tests.support.waiting import wait_until
@@ -80,7 +80,7 @@ def test_mistakes_and_interruptions_do_not_use_a_token_up(site, monkeypatch):
     invitation = joining.read_token(token)
     (contact,) = invitation.contacts
     request = joining.encode(joining.JoinRequest("node2", invitation.secret, b"no certificate", 9))
-    answer = trio.run(guests.ask, contact.address, contact.fingerprints, request)
+    answer = trio.run(anonymous.call, contact.address, contact.fingerprints, request)
     assert "cannot be used" in joining.decode(answer).reason
 
     ask = new_host._ask

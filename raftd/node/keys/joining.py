@@ -102,7 +102,7 @@ class Joining:
             raise Refused(f"{state.name} is not an active member of the cluster; use another node")
         return roster
 
-    # ---- guests
+    # ---- anonymous requests
 
     async def answer(self, data: bytes, origin: str) -> bytes | None:
         """Respond to an unauthenticated caller, whose IP address is `origin`."""

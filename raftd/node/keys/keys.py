@@ -1,4 +1,4 @@
-"""`Keys.run` saves the roster, asks others for a newer one, serves guests and rotates the key.
+"""`Keys.run` saves the roster, fetches a newer one, serves anonymous calls and rotates the key.
 
 In a cluster without own keys, it only waits.
 """
@@ -53,7 +53,7 @@ class Keys:
     async def run(self) -> None:
         if self._trusted.roster is None:
             await self._trusted.changed.wait()
-        self._network.answer_guests(self.joining.answer)
+        self._network.serve_anonymous(self.joining.answer)
         self._renewal = KeyRotation(self._core, self._peers, self._members, self._network.use_key)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._renewal.run)
@@ -92,7 +92,7 @@ class Keys:
         if self._network.is_refused_by(name):
             request = joining.encode(RemovedRequest(own.cluster_id, own.name, own.membership_index))
             with suppress(Unreachable):
-                why = joining.decode(await self._network.ask_as_guest(name, request))
+                why = joining.decode(await self._network.call_anonymous(name, request))
                 if isinstance(why, RemovedResponse):
                     await self._peers.note_removal(why.removed_at)
         self._asked.remove(name)

@@ -18,7 +18,7 @@ from raftd.node.keys.keyring import KeyStore
 from raftd.node.peers.network import Network
 from raftd.raft.configuration import AUTHORITY, Configuration, Roster
 from raftd.storage.disk import membership_index
-from raftd.transport.trust import Certified, Trust
+from raftd.transport.trust import Trust, VerifiedPeer
 from raftd.wire.codec import Envelope
 
 
@@ -60,7 +60,7 @@ class Trusted:
         if self.roster is not None:
             self._tell(self.roster)
 
-    def vouches(self, certified: Certified | None, envelope: Envelope) -> bool:
+    def vouches(self, certified: VerifiedPeer | None, envelope: Envelope) -> bool:
         """Return whether the certificate belongs to the sender's membership index. The transport
         checks only the name, which an earlier member may have had."""
         if certified is None:

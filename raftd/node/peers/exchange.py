@@ -18,7 +18,7 @@ from raftd.raft.update import Outgoing
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.transport.transport import RECEIVERS, Unreachable
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire.client_messages import RosterRequest, RosterResponse
 
 log = logging.getLogger("raftd.raft")
@@ -94,7 +94,7 @@ class Exchange:
 
     # ---- from peers
 
-    def handle(self, data: bytes, certified: Certified | None) -> Future[bytes | None]:
+    def handle(self, data: bytes, certified: VerifiedPeer | None) -> Future[bytes | None]:
         """Handle a peer's encoded request, and return the response, if there is one. `certified` is
         from the certificate of the connection, if that is encrypted."""
         return self._peers.handle(data, certified, self._answer)

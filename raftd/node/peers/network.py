@@ -8,7 +8,7 @@ from typing import Protocol
 import trio
 
 from raftd.scheduler.future import Future
-from raftd.transport.trust import Certified, OwnKey, Trust
+from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 
 
 class Network(Protocol):
@@ -16,7 +16,7 @@ class Network(Protocol):
 
     async def serve(
         self,
-        handler: Callable[[bytes, Certified | None], Future[bytes | None]],
+        handler: Callable[[bytes, VerifiedPeer | None], Future[bytes | None]],
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None: ...
@@ -43,10 +43,10 @@ class Network(Protocol):
 
     def use_key(self, key: OwnKey, /) -> None: ...
 
-    def certified(self, name: str) -> Certified | None: ...
+    def certified(self, name: str) -> VerifiedPeer | None: ...
 
     def is_refused_by(self, name: str) -> bool: ...
 
-    def answer_guests(self, handler: Callable[[bytes, str], Awaitable[bytes | None]]) -> None: ...
+    def serve_anonymous(self, handler: Callable[[bytes, str], Awaitable[bytes | None]]) -> None: ...
 
-    async def ask_as_guest(self, name: str, request: bytes) -> bytes: ...
+    async def call_anonymous(self, name: str, request: bytes) -> bytes: ...

@@ -36,7 +36,7 @@ from raftd.raft.messages import Message
 from raftd.scheduler.future import Future
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire.client_messages import (
     ClientMessage,
     CloneRequest,
@@ -229,7 +229,7 @@ class Peers:
         return envelope.message
 
     def handle(
-        self, data: bytes, certified: Certified | None, handler: Handler
+        self, data: bytes, certified: VerifiedPeer | None, handler: Handler
     ) -> Future[bytes | None]:
         """Check a request, pass it to `handler`, and return the encoded response, if there is one.
 

@@ -14,7 +14,7 @@ from raftd.node.peers.peers import PeerRefused
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire import codec
 from raftd.wire.client_messages import RefusedResponse, ReportRequest, ReportResponse
 from raftd.wire.codec import Envelope
@@ -22,7 +22,7 @@ from tests.raftd.node.cluster import Cluster, running, until
 
 
 async def ask(cluster: Cluster, envelope: Envelope, certified: str | None = None) -> object:
-    sender = None if certified is None else Certified(certified)
+    sender = None if certified is None else VerifiedPeer(certified)
     answer = await cluster.network.handlers["n1"](codec.encode(envelope), sender)
     return None if answer is None else codec.decode(answer).message
 

@@ -20,7 +20,7 @@ from raftd.raft.messages import (
 )
 from raftd.state_machine.kv import commands
 from raftd.state_machine.state_machine import Command, encode_command
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire import codec
 from raftd.wire.client_messages import (
     DrainRequest,
@@ -66,7 +66,9 @@ async def ask(
 
 async def send(host: Host, name: str, message: AnyMessage, node_id: bytes) -> bytes | None:
     envelope = Envelope(host.cluster.cluster_id, name, node_id, 1 << 32 | 5, host.name, message)
-    return await host.cluster.network.handlers[host.name](codec.encode(envelope), Certified(name))
+    return await host.cluster.network.handlers[host.name](
+        codec.encode(envelope), VerifiedPeer(name)
+    )
 
 
 async def is_refused(host: Host, name: str, node_id: bytes = LATER) -> bool:

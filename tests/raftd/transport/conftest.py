@@ -9,11 +9,11 @@ from tests.support.certificates import needs_openssl
 def _patient_timers(monkeypatch):
     """A busy machine can stall for longer than these limits of about a second. A test that is about
     one of them sets it again."""
-    monkeypatch.setattr(peer, "SILENCE", 10.0)
-    monkeypatch.setattr(peer, "PATIENCE", (10.0, 10.0))
-    monkeypatch.setattr(dialers, "LONG", 10.0)
-    monkeypatch.setattr(listening, "NAME_PATIENCE", 10.0)
-    monkeypatch.setattr(transport, "TRIAL_TIMEOUT", 10.0)
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 10.0)
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (10.0, 10.0))
+    monkeypatch.setattr(dialers, "SETTLE_TIME", 10.0)
+    monkeypatch.setattr(listening, "RESOLVE_TIMEOUT", 10.0)
+    monkeypatch.setattr(transport, "PROBE_TIMEOUT", 10.0)
 
 
 @pytest.fixture(params=["tcp", pytest.param("tls+tcp", marks=needs_openssl)])

@@ -272,7 +272,7 @@ async def test_plaintext_must_be_allowed_to_who_dials(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever address the other members have for it."""
-    monkeypatch.setattr(calling_end, "LOOK_INTERVAL", 0.01)
+    monkeypatch.setattr(calling_end, "DIAGNOSIS_INTERVAL", 0.01)
     why = "its address is not encrypted; change it to a tls"
     async with transport(echo) as server, caller(allow_plaintext=False) as client:
         client.set_peer("a", server.address)

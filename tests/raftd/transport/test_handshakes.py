@@ -31,7 +31,7 @@ async def as_member(node):
 async def test_who_does_not_finish_the_handshake_is_disconnected(monkeypatch, caplog):
     async with pair() as (a, b):
         link = b._dialer("a").link
-        monkeypatch.setattr(acceptor, "PATIENCE", 0.05)
+        monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT", 0.05)
         with trio.fail_after(20):
             for data in (b"", REQ_HELLO[:1], HALF_A_HELLO):
                 async with await connect(port_of(a)) as stranger:
@@ -58,13 +58,13 @@ async def test_nng_closes_silent_connections_without_tls():
 
 
 async def test_a_host_with_many_unfinished_handshakes_loses_only_its_own(monkeypatch):
-    monkeypatch.setattr(acceptor, "PATIENCE", 1000)
+    monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT", 1000)
     async with pair() as (a, _), await as_member(a) as slow, AsyncExitStack() as stack:
         strangers = [
             await stack.enter_async_context(
                 await trio.open_tcp_stream("127.0.0.1", port_of(a), local_address="127.0.0.2")
             )
-            for _ in range(acceptor.MAX_UNFINISHED + 10)
+            for _ in range(acceptor.MAX_HANDSHAKES + 10)
         ]
         with trio.fail_after(20):
             for stranger in strangers[:11]:
@@ -83,7 +83,7 @@ async def test_a_member_that_breaks_the_protocol_is_disconnected(name):
 
 
 async def test_a_member_that_never_reads_its_answers_is_disconnected(monkeypatch):
-    monkeypatch.setattr(server, "ANSWER_TIMEOUT", 0.05)
+    monkeypatch.setattr(server, "SEND_TIMEOUT", 0.05)
     async with pair() as (a, _), await as_member(a) as stream:
         await stream.send_all(REQ_HELLO)
         with trio.fail_after(30), pytest.raises(trio.BrokenResourceError):
@@ -106,8 +106,8 @@ async def abort(port, context, dice):
             plain.send(HALF_A_HELLO[: dice.randrange(8)])
             await trio.lowlevel.checkpoint()
             return
-        with streams.encrypted(plain, context) as sock, suppress(OSError):
-            await streams.shake_hands(sock)
+        with streams.wrap_tls(plain, context) as sock, suppress(OSError):
+            await streams.handshake(sock)
             await streams.send(sock, data[: dice.choice([0, 3, 8, 8, 12, 99, 99])])
             await streams.receive(sock, dice.choice([0, 8, 8]))
 

@@ -124,7 +124,7 @@ async def test_requests_without_waiting_for_answers() -> None:
 async def test_a_client_that_never_reads_its_answers_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(answering, "ANSWER_TIMEOUT", 0.05)
+    monkeypatch.setattr(answering, "SEND_TIMEOUT", 0.05)
     with trio.fail_after(30):
         async with served() as (_, client, port), await connect(port) as stream:
             request = frame(bytes(1 << 20))

@@ -6,13 +6,13 @@ import threading
 import pytest
 import trio
 
-from raftd.transport import guests, hosts, listening, peer
+from raftd.transport import anonymous, hosts, listening, peer
 from raftd.transport import transport as calling_end
 from raftd.transport.transport import AddressInUse, CannotListen, Unreachable
 from raftd.transport.trust import fingerprint
 from tests.raftd.transport.keys import key_of, listing
+from tests.raftd.transport.test_anonymous import welcome
 from tests.raftd.transport.test_calls import echo
-from tests.raftd.transport.test_guests import welcome
 from tests.raftd.transport.wire import (
     caller,
     eventually,
@@ -52,10 +52,10 @@ class NameServer(dict):
 def names(monkeypatch):
     server = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
-    monkeypatch.setattr(hosts, "FRESH", 0.01)
-    monkeypatch.setattr(peer, "PATIENCE", (0.2, 6))
+    monkeypatch.setattr(hosts, "LOOKUP_INTERVAL", 0.01)
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (0.2, 6))
     monkeypatch.setattr(listening, "RETRY_INTERVAL", 0.01)
-    monkeypatch.setattr(listening, "NAME_INTERVAL", 0.01)
+    monkeypatch.setattr(listening, "RESOLVE_INTERVAL", 0.01)
     yield server
     server.answers.set()
 
@@ -77,7 +77,7 @@ async def reaches(client, address):
 async def test_a_refused_connection_is_reported_until_the_peer_listens(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(calling_end, "LOOK_INTERVAL", 0.02)
+    monkeypatch.setattr(calling_end, "DIAGNOSIS_INTERVAL", 0.02)
     caplog.set_level("INFO")
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))  # nobody listens
@@ -124,7 +124,7 @@ async def test_another_node_at_the_first_address_is_passed_over(names):
         server.set_trust(listing("b"))
         assert await reaches(client, address)
         welcome(server)
-        assert await guests.ask(address, [fingerprint(key_of("a").certificate)], b"x")
+        assert await anonymous.call(address, [fingerprint(key_of("a").certificate)], b"x")
 
 
 @both_schemes
@@ -134,8 +134,8 @@ async def test_an_address_that_does_not_answer_is_passed_over(names, scheme, mon
         full = ("127.0.0.2", port_of(server))
         with socket.create_server(full, backlog=0), socket.create_connection(full):
             assert await reaches(client, f"{scheme}://a:{full[1]}")
-            monkeypatch.setattr(hosts, "PATIENCE", 0.01)
-            assert await trouble(client, "a", f"{scheme}://127.0.0.2:{full[1]}") == hosts.NO_ANSWER
+            monkeypatch.setattr(hosts, "CONNECT_TIMEOUT", 0.01)
+            assert await trouble(client, "a", f"{scheme}://127.0.0.2:{full[1]}") == hosts.TIMED_OUT
 
 
 @both_schemes
@@ -201,7 +201,7 @@ async def test_a_node_waits_for_its_address_and_calls_nobody_meanwhile(
     names, scheme, monkeypatch, caplog
 ):
     here, address = {"127.0.0.1"}, f"{scheme}://127.0.0.3:{free_port()}"
-    monkeypatch.setattr(listening, "_is_here", here.__contains__)
+    monkeypatch.setattr(listening, "_is_local", here.__contains__)
     async with node(address) as server, node(f"{scheme}://127.0.0.1:0") as client:
         assert "this host does not have the address 127.0.0.3" in server.warning
         await trio.sleep(0.05)

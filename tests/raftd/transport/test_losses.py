@@ -2,11 +2,11 @@
 
 import trio
 
-from raftd.transport.troubles import Losses, loses_large
+from raftd.transport.troubles import LossDetector, loses_large
 
 
 async def test_only_repeated_losses_between_answers_count(autojump_clock):
-    losses = Losses()
+    losses = LossDetector()
     for _ in range(5):  # a dead peer
         losses.lost(5000)
     losses.answered(100, bulk=False)

@@ -20,8 +20,8 @@ async def brief(request: bytes) -> bytes:
 
 async def test_large_messages_arrive_over_a_slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """The call does not time out before its bytes have arrived, and the connection is kept."""
-    monkeypatch.setattr(peer, "SILENCE", 0.03)
-    monkeypatch.setattr(peer, "PACE", LARGE // 8)
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    monkeypatch.setattr(peer, "EXPECTED_RATE", LARGE // 8)
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
@@ -40,15 +40,15 @@ async def test_large_messages_arrive_over_a_slow_link(monkeypatch: pytest.Monkey
             with pytest.raises(Unreachable, match="did not respond"):
                 await client.call("a", b"too impatient", 0.1)
         assert between.accepted == 2, "one beside the other, none anew"
-        assert client._peers["a"].under_way == 0
+        assert client._peers["a"].in_flight == 0
 
 
 async def test_a_link_that_is_slower_than_expected_has_more_time_with_each_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Otherwise no large request would ever arrive, and the link would be full all the time."""
-    monkeypatch.setattr(peer, "SILENCE", 0.03)
-    monkeypatch.setattr(peer, "PACE", 16 * LARGE)
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    monkeypatch.setattr(peer, "EXPECTED_RATE", 16 * LARGE)
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
@@ -58,15 +58,15 @@ async def test_a_link_that_is_slower_than_expected_has_more_time_with_each_attem
         assert await eventually(lambda: client.call("a", bytes(LARGE), 0.01, bulk=True)) == bytes(
             10
         )
-        assert peer.SLOWEST < client._peers["a"]._pace < peer.PACE
+        assert peer.MIN_RATE < client._peers["a"]._rate < peer.EXPECTED_RATE
 
 
 async def test_a_peer_that_was_away_is_not_taken_for_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peer, "SILENCE", 0.03)
-    monkeypatch.setattr(peer, "PACE", 4 * LARGE)
-    monkeypatch.setattr(peer, "PATIENCE", (0.2, 0.2))
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    monkeypatch.setattr(peer, "EXPECTED_RATE", 4 * LARGE)
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (0.2, 0.2))
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))
@@ -74,9 +74,9 @@ async def test_a_peer_that_was_away_is_not_taken_for_slow(
         with pytest.raises(Unreachable, match="did not respond"):
             await client.call("a", bytes(LARGE), 0.01, bulk=True)
         known = client._peers["a"]
-        assert known._pace < peer.PACE
+        assert known._rate < peer.EXPECTED_RATE
         with trio.fail_after(20):
-            while known._pace < peer.PACE:
+            while known._rate < peer.EXPECTED_RATE:
                 with pytest.raises(Unreachable):
                     await client.call("a", b"x", 0.01)
                 await trio.sleep(0.005)
@@ -106,7 +106,7 @@ async def test_others_do_not_wait_behind_what_takes_long() -> None:
         assert {b"large     ", b"behind it"} <= set(handled[3:])
         await client.call("a", b"x", 5)
         client.remove_peer("a")
-        assert not client._beside
+        assert not client._secondary
 
 
 async def test_without_a_second_connection_others_wait() -> None:
@@ -123,8 +123,8 @@ async def test_without_a_second_connection_others_wait() -> None:
 async def test_a_dead_connection_is_replaced_however_much_is_on_its_way(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peer, "SILENCE", 0.03)
-    monkeypatch.setattr(peer, "PACE", LARGE)
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    monkeypatch.setattr(peer, "EXPECTED_RATE", LARGE)
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))

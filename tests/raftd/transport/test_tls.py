@@ -15,7 +15,7 @@ import trio
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.transport import transport as calling_end
 from raftd.transport.transport import Transport, Unreachable
-from raftd.transport.trust import Certified
+from raftd.transport.trust import VerifiedPeer
 from tests.raftd.transport.keys import nng_tls
 from tests.raftd.transport.wire import (
     REQ_HELLO,
@@ -81,7 +81,7 @@ async def test_members_hear_each_other(place: Path) -> None:
         large = bytes(range(256)) * 4000
         assert await eventually(lambda: client.call("node1", large, 5)) == large
         assert await client.call("node1", b"x", 5) == b"x"
-        assert senders == [Certified("node2")] * 2
+        assert senders == [VerifiedPeer("node2")] * 2
 
 
 @pytest.mark.parametrize(
@@ -299,7 +299,7 @@ async def test_a_certificate_that_is_out_of_its_time_is_warned_of_until_somebody
 async def test_the_reason_for_a_failed_connection_is_logged_once(
     place: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(calling_end, "LOOK_INTERVAL", 0.05)
+    monkeypatch.setattr(calling_end, "DIAGNOSIS_INTERVAL", 0.05)
     async with (
         transport(Echo(), LISTEN, credentials=of(place, "node1")) as server,
         calling(of(place, "node2")) as client,

@@ -160,7 +160,7 @@ async def test_what_waits_behind_a_blocked_connection_is_never_delivered_late() 
 async def test_a_connection_whose_packets_vanish_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peer, "SILENCE", 0.03)
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
     async with (
         transport(echo) as server,
         proxy(port_of(server)) as between,
@@ -199,7 +199,7 @@ async def test_a_single_slow_answer_does_not_cost_the_connection() -> None:
 async def test_an_attempt_to_connect_that_hangs_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peer, "PATIENCE", (60, 60))
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (60, 60))
     async with (
         transport(echo) as server,
         proxy(port_of(server)) as between,
@@ -220,7 +220,7 @@ async def test_the_time_to_connect_grows_until_a_connection_succeeds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """An attempt to connect must not be interrupted forever if the link is slow."""
-    monkeypatch.setattr(peer, "PATIENCE", (0.001, 0.006))
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (0.001, 0.006))
     async with transport(echo) as server, proxy(port_of(server)) as between, caller() as client:
         between.frozen = lambda number: True
         client.set_peer("a", between.address)
@@ -230,12 +230,12 @@ async def test_the_time_to_connect_grows_until_a_connection_succeeds(
             await trio.sleep(0.01)
             with pytest.raises(Unreachable):
                 await client.call("a", b"x", 5)
-            seen.append(lonely._patience)
+            seen.append(lonely._dial_timeout)
         assert seen == [0.002, 0.004, 0.006, 0.006, 0.006]
-        monkeypatch.setattr(peer, "PATIENCE", (0.001, 6))
+        monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (0.001, 6))
         between.thaw()
         await eventually(lambda: client.call("a", b"x", 5))
-        assert lonely._patience == 0.001
+        assert lonely._dial_timeout == 0.001
 
 
 async def test_one_dead_peer_does_not_hold_up_another() -> None:

@@ -8,7 +8,7 @@ import trio
 from raftd.config.credentials import CredentialsError
 from raftd.transport.tls import NOT_LISTED, check_certificate
 from raftd.transport.transport import Unreachable
-from raftd.transport.trust import Certified, OwnKey, Trust
+from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 from tests.raftd.transport.keys import key_of, listing
 from tests.raftd.transport.test_handshakes import as_member
 from tests.raftd.transport.test_hostile import receive_exactly, until_closed
@@ -39,8 +39,8 @@ async def test_both_ends_know_the_certificate_of_the_other():
     async with pair(senders=senders) as (_, b):
         large = bytes(range(256)) * 8192
         assert await b.call("a", large, 20) == large
-        assert set(senders) == {Certified("b", key_of("b").certificate)}
-        assert b.certified("a") == Certified("a", key_of("a").certificate)
+        assert set(senders) == {VerifiedPeer("b", key_of("b").certificate)}
+        assert b.certified("a") == VerifiedPeer("a", key_of("a").certificate)
 
 
 async def test_a_certificate_counts_only_while_it_is_listed():
@@ -51,9 +51,9 @@ async def test_a_certificate_counts_only_while_it_is_listed():
         assert await reaches(a, "c", c)
         assert await reaches(c, "a", a)
         assert not c.is_refused_by("a")
-        under_way = a.call("c", b"x", 5)
+        in_flight = a.call("c", b"x", 5)
         a.set_trust(listing("b"))
-        assert isinstance(under_way.error, Unreachable)
+        assert isinstance(in_flight.error, Unreachable)
         with pytest.raises(Unreachable):
             await c.call("a", b"x", 5)
         await assert_locked_out(a, "c", c)
@@ -108,7 +108,7 @@ async def test_a_node_changes_its_key():
         b.use_key(new)
         assert await reaches(a, "b", b)
         assert await reaches(b, "a", a)
-        assert senders[-1] == a.certified("b") == Certified("b", new.certificate)
+        assert senders[-1] == a.certified("b") == VerifiedPeer("b", new.certificate)
         a.set_trust(Trust({new.certificate: "b"}))
         assert await b.call("a", b"x", 5) == b"x"
         async with member("b", listing("a")) as thief:
@@ -147,7 +147,7 @@ async def test_the_authority_counts_beside_the_list_with_its_own_rules(tmp_path,
     ):
         assert await reaches(a, "c", c)
         assert await reaches(c, "a", a)
-        assert a.certified("c") == Certified("c")
+        assert a.certified("c") == VerifiedPeer("c")
         a.set_trust(listing("b", by_authority=frozenset()))
         with pytest.raises(Unreachable):
             await c.call("a", b"x", 5)

@@ -1,4 +1,4 @@
-"""Tokens and the requests of guests: any input gives a value or the one documented failure."""
+"""Tokens and anonymous requests: any input gives a value or the one documented failure."""
 
 from __future__ import annotations
 

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from raftd.transport import acceptor, guests
-from raftd.transport.guests import Unreachable, WrongCertificate, ask
+from raftd.transport import acceptor, anonymous
+from raftd.transport.anonymous import Unreachable, WrongCertificate, call
 from raftd.transport.trust import Trust, fingerprint
 from tests.raftd.transport.keys import client_context, key_of, listing
 from tests.raftd.transport.test_hostile import connect, until_closed
@@ -24,15 +24,15 @@ def welcome(node):
         assert request != b"fail"
         return request * 100
 
-    node.answer_guests(handler)
+    node.serve_anonymous(handler)
     return heard
 
 
 async def ask_a(node, request):
-    return await ask(node.address, [fingerprint(key_of("a").certificate)[:16]], request)
+    return await call(node.address, [fingerprint(key_of("a").certificate)[:16]], request)
 
 
-async def test_a_guest_is_answered_even_after_a_handler_has_failed():
+async def test_a_request_is_served_even_after_a_handler_has_failed():
     async with pair() as (a, b):
         heard = welcome(a)
         with pytest.raises(Unreachable, match="closed the connection") as caught:
@@ -40,7 +40,7 @@ async def test_a_guest_is_answered_even_after_a_handler_has_failed():
         assert caught.value.sent
         assert await ask_a(a, bytes(4096)) == bytes(409_600)
         a.set_trust(listing("a"))
-        assert await b.ask_as_guest("a", b"x") == b"x" * 100
+        assert await b.call_anonymous("a", b"x") == b"x" * 100
         assert heard[-1] == (b"x", "127.0.0.1")
 
 
@@ -49,11 +49,11 @@ async def test_a_node_with_another_certificate_gets_nothing():
         heard = welcome(b)
         for expected in (fingerprint(key_of("a").certificate), b""):
             with pytest.raises(WrongCertificate):
-                await ask(b.address, [expected], b"secret")
+                await call(b.address, [expected], b"secret")
         assert not heard
 
 
-async def test_guests_need_a_handler_and_listed_certificates():
+async def test_anonymous_requests_need_a_handler_and_listed_certificates():
     async with member("a", listing("a")) as a:
         with pytest.raises(Unreachable):
             await ask_a(a, b"x")
@@ -69,20 +69,20 @@ async def test_guests_need_a_handler_and_listed_certificates():
     [b"\0\0\0\5half", (4097).to_bytes(4) + bytes(4097), REQ_HELLO + frame(b"x")],
     ids=["incomplete", "too large", "like a member"],
 )
-async def test_other_bytes_of_a_guest_reach_nobody(data, mock_clock):
+async def test_a_malformed_request_reaches_no_handler(data, mock_clock):
     mock_clock.rate, senders = 1, []
     async with member("a", listing("a"), senders=senders) as a:
         heard = welcome(a)
-        async with trio.SSLStream(await connect(port_of(a)), client_context()) as guest:
-            await guest.send_all(data)
+        async with trio.SSLStream(await connect(port_of(a)), client_context()) as caller:
+            await caller.send_all(data)
             await trio.sleep(0.05)
-            mock_clock.jump(acceptor.PATIENCE)
+            mock_clock.jump(acceptor.HANDSHAKE_TIMEOUT)
             with trio.fail_after(20):
-                await until_closed(guest)
+                await until_closed(caller)
         assert heard == senders == []
 
 
-async def test_only_a_few_guests_are_served_at_a_time_and_not_for_long(mock_clock):
+async def test_requests_have_a_concurrency_limit_and_a_timeout(mock_clock):
     async def unanswered(request):
         with pytest.raises(Unreachable, match="closed the connection"):
             await ask_a(a, request)
@@ -90,9 +90,9 @@ async def test_only_a_few_guests_are_served_at_a_time_and_not_for_long(mock_cloc
     async with member("a", listing("a")) as a:
         heard, mock_clock.rate = welcome(a), 0.2
         async with trio.open_nursery() as nursery:
-            for _ in range(guests.MAX_GUESTS):
+            for _ in range(anonymous.MAX_CONCURRENT):
                 nursery.start_soon(unanswered, b"wait")
-            await until(lambda: len(heard) == guests.MAX_GUESTS)
+            await until(lambda: len(heard) == anonymous.MAX_CONCURRENT)
             await unanswered(b"x")
-            mock_clock.jump(guests.ANSWER_TIMEOUT)
+            mock_clock.jump(anonymous.RESPONSE_TIMEOUT)
         assert await ask_a(a, b"x") == b"x" * 100
