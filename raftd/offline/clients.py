@@ -15,7 +15,7 @@ from raftd.state_machine.kv.commands import MAX_RANGE, Range
 from raftd.state_machine.kv.describe import show
 
 
-def say_clients(state: Path) -> None:
+def print_clients(state: Path) -> None:
     """Print the clients that are registered in the state file `state`, if there are any."""
     rows: dict[bytes, bytes] = {}
     with OSErrors(state), closing(database.connect(state)) as connection:
@@ -28,14 +28,14 @@ def say_clients(state: Path) -> None:
         return
     lines = [
         "These clients can connect, even if they were removed after the data was saved:",
-        *table_of(clients),
+        *client_table(clients),
         "Remove unwanted clients with `raftctl clients remove NAME`. Give the others the",
         "new CA certificate from `raftctl clients ca`, unless [etcd] sets cert_file.",
     ]
     click.echo("\n".join(lines) + "\n")
 
 
-def table_of(clients: dict[str, Client]) -> list[str]:
+def client_table(clients: dict[str, Client]) -> list[str]:
     """Return one line per client with its permissions. `clients` must not be empty."""
     width = max(map(len, clients))
     return [

@@ -51,7 +51,7 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         say.fail(f"cannot write to {file.parent}; choose another directory", ExitStatus.USAGE)
     with (
         offline.exit_statuses(),
-        offline.opened(backup) as opened,
+        offline.open_input(backup) as opened,
         TemporaryDirectory(prefix=".raftd-export-", dir=file.parent) as scratch,
     ):
         state, part = Path(scratch, "state"), Path(scratch, "snapshot")
@@ -62,7 +62,7 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         sync(part)
         part.rename(file)
         sync(file.parent)
-    offline.rows([(name.title(), str(count)) for name, count in counts.items()])
+    offline.print_rows([(name.title(), str(count)) for name, count in counts.items()])
     command = shlex.join(
         ["etcdutl", "snapshot", "restore", str(file.absolute()), "--data-dir", "DIR"]
     )

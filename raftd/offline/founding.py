@@ -14,12 +14,12 @@ from raftd.storage import backup, cluster_id
 from raftd.storage.backup import Backup
 from raftd.storage.files import Files, naming
 
-LEAST_GAP = 10**9
+MIN_GAP = 10**9
 """A new cluster skips at least this many indexes after the last known one."""
 MAX_FIRST_INDEX = 2**46
 """The clock reaches this index in the year 2192. The key-value tables support indexes up to 2^47,
 and some JSON parsers support numbers up to 2^53."""
-_PIECE = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 def first_index(last_index: int, time_ns: int) -> int:
@@ -28,10 +28,10 @@ def first_index(last_index: int, time_ns: int) -> int:
     The old cluster may have had later entries, which are lost. Clients still know their indexes, as
     key revisions and fencing tokens. If the new cluster reused them, it would accept an old token.
     It therefore begins far above them, at `time_ns` in units of 0.1 ms: no cluster sustains 10,000
-    entries per second over its whole lifetime. If the clock is behind, the gap is LEAST_GAP. If the
+    entries per second over its whole lifetime. If the clock is behind, the gap is MIN_GAP. If the
     clock is centuries ahead, exit with an error.
     """
-    found = max(time_ns // 100_000, last_index + LEAST_GAP)
+    found = max(time_ns // 100_000, last_index + MIN_GAP)
     if found > MAX_FIRST_INDEX:
         say.fail(
             "the clock of this host is wrong: set it with timedatectl, and run this command again",
@@ -40,26 +40,26 @@ def first_index(last_index: int, time_ns: int) -> int:
     return found
 
 
-def new_cluster_id(config: Config, about: Backup, first_index: int) -> bytes:
+def new_cluster_id(config: Config, info: Backup, first_index: int) -> bytes:
     """Return the ID of a cluster that is restored from a backup. Every host computes the same ID if
     the backup, members, label and first index are the same."""
     members = sorted(f"{name}={url}" for name, url in config.members.items())
-    return cluster_id.restored((config.cluster, about.sha256, *members), first_index)
+    return cluster_id.restored((config.cluster, info.sha256, *members), first_index)
 
 
-def write_backup(files: Files, snapshot: Path, file: BinaryIO, about: Backup) -> None:
+def write_backup(files: Files, snapshot: Path, file: BinaryIO, info: Backup) -> None:
     """Write a backup of the `snapshot` in `files` to `file`, and sync it. The size and checksum in
-    `about` are filled in here."""
+    `info` are filled in here."""
     digest, size = hashlib.sha256(), 0
     handle = files.open(snapshot)
     try:
         with naming(snapshot):
-            while piece := files.read_all(handle, _PIECE, size):
-                file.write(piece)
-                digest.update(piece)
-                size += len(piece)
+            while chunk := files.read_all(handle, _CHUNK_BYTES, size):
+                file.write(chunk)
+                digest.update(chunk)
+                size += len(chunk)
     finally:
         files.close(handle)
-    file.write(backup.trailer(about._replace(size=size, sha256=digest.hexdigest())))
+    file.write(backup.trailer(info._replace(size=size, sha256=digest.hexdigest())))
     file.flush()
     os.fsync(file.fileno())

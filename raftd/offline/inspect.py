@@ -12,9 +12,9 @@ import msgspec
 from raftd.config import say
 from raftd.exit_status import ExitStatus
 from raftd.offline import offline
-from raftd.offline.membership import demand_key
+from raftd.offline.membership import require_key
 from raftd.offline.stopped import Stopped
-from raftd.offline.survey import SegmentFound, Survey, entries_in, survey
+from raftd.offline.survey import SegmentScan, Survey, entries_in, survey
 from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import replay, state_hash
 from raftd.state_machine.kv import describe, writers
@@ -52,19 +52,19 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
     directory, 75 if a running node is using DIR, and 64 if DIR or the requested entries do not
     exist.
     """
-    asked = _range(wanted) if wanted is not None else None
+    bounds = _range(wanted) if wanted is not None else None
     with offline.exit_statuses(), offline.open_stopped(directory) as stopped:
         found = survey(stopped.files, stopped.directory)
         loaded, fault = None, None
         try:
             loaded = stopped.load()
-            demand_key(stopped, loaded)
+            require_key(stopped, loaded)
         except (DirectoryDamaged, DirectoryMismatch) as error:
             fault = error
         if as_json:
             click.echo(_json(found, loaded, fault))
-        elif asked is not None:
-            _show_entries(stopped, found, loaded, *asked)
+        elif bounds is not None:
+            _show_entries(stopped, found, loaded, *bounds)
         else:
             _show(stopped, found, None if fault else loaded)
         if fault is not None:
@@ -79,19 +79,19 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
         size = f"{each.metadata.size} bytes" if each.metadata is not None else "damaged"
         pairs.append(("Snapshot", f"up to entry {each.index} of term {each.term}, {size}"))
     pairs += [("Unused", str(path)) for path in found.leftovers]
-    offline.rows(pairs)
+    offline.print_rows(pairs)
     if found.segments:
         click.echo()
-        offline.table(
+        offline.print_table(
             ("SEGMENT", " ENTRIES", " TERM", " USED", " SIZE", "STATE"),
             [_segment_row(each) for each in found.segments],
         )
     for fault in found.faults:
-        click.echo(f"\ndamaged: {offline.clean(str(fault))}")
+        click.echo(f"\ndamaged: {offline.escape(str(fault))}")
     if loaded is not None:
         click.echo()
         for note in loaded.recovery.notes:
-            click.echo(f"The next start will report: {offline.clean(note)}.")
+            click.echo(f"The next start will report: {offline.escape(note)}.")
         outlook = "and the node can start"
         if found.document is not None and found.document.lost is not None:
             outlook = (
@@ -139,16 +139,16 @@ def _log_rows(stopped: Stopped, loaded: DirectoryContents) -> list[tuple[str, st
     return [
         *pairs,
         ("Log", f"entries {loaded.first_index} to {loaded.last_index}"),
-        ("Last entry", f"of term {last.term}, {offline.moment(record.time_ms(last))}"),
+        ("Last entry", f"of term {last.term}, {offline.format_time(record.time_ms(last))}"),
     ]
 
 
-def _segment_row(each: SegmentFound) -> list[str]:
-    some = each.first_index <= each.last_index
+def _segment_row(each: SegmentScan) -> list[str]:
+    has_entries = each.first_index <= each.last_index
     return [
         each.path.name,
-        f"{each.first_index}-{each.last_index}" if some else "-",
-        str(each.last_term) if some else "-",
+        f"{each.first_index}-{each.last_index}" if has_entries else "-",
+        str(each.last_term) if has_entries else "-",
         str(each.end),
         str(each.size),
         each.state if not each.torn else f"an unfinished write of {each.torn} bytes at its end",
@@ -175,7 +175,7 @@ def _show_entries(
         if loaded.first_index > loaded.last_index:
             has = "is empty"
         say.fail(f"cannot find {which}: the log {has}", ExitStatus.USAGE)
-    offline.table((" INDEX", " TERM", "TIME", "KIND", "WHO", "WHAT"), lines)
+    offline.print_table((" INDEX", " TERM", "TIME", "KIND", "WHO", "WHAT"), lines)
 
 
 def entry_row(entry: Entry) -> list[str]:
@@ -190,7 +190,7 @@ def entry_row(entry: Entry) -> list[str]:
     elif entry.type is not EntryType.NO_OP:
         what = state_hash.describe(entry)
     kind = entry.type.name.lower().replace("_", "-")
-    time = offline.moment(record.time_ms(entry)).partition(",")[0]
+    time = offline.format_time(record.time_ms(entry)).partition(",")[0]
     return [str(entry.index), str(entry.term), time, kind, who, what]
 
 

@@ -16,7 +16,7 @@ def newest(loaded: DirectoryContents) -> Configuration:
     return loaded.snapshot.configuration
 
 
-def demand_key(stopped: Stopped, loaded: DirectoryContents) -> None:
+def require_key(stopped: Stopped, loaded: DirectoryContents) -> None:
     """Raise DirectoryMismatch if the node has lost its key, which no repair can restore."""
     store, members = KeyStore(stopped.path, stopped.files), newest(loaded)
     try:

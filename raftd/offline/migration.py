@@ -64,21 +64,21 @@ class _Migration:
 
     def run(self) -> None:
         if (skipped := self._origin.skipped) is not None:
-            self._keep(skipped)
+            self._archive(skipped)
             if self._found.snapshot.last_included_index < skipped.last:
                 self._take_snapshot(max(self._origin.applied, skipped.last))
         # After the mark, a state in the current format is trusted. Before the mark, a state in the
         # old format must stay, because `origin.examine` relies on it.
         if self._rebuilds and not self._is_old:
             errors.remove(self._state)
-        self._mark()
+        self._mark_migrated()
         if self._rebuilds:
             log.info("rebuilding %s from the snapshot and log of raftd 0.1.0", self._state)
             errors.remove(self._state)
             with closing(SqliteState(self._state.parent)) as machine:
                 self._advance(machine, self._origin.applied)
 
-    def _mark(self) -> None:
+    def _mark_migrated(self) -> None:
         document = self._found.document
         if not document.migrated:
             first_release = self._origin.first_release
@@ -110,30 +110,30 @@ class _Migration:
             members = configuration if index <= machine.last_applied else members
         return SnapshotMetadata(machine.last_applied, machine.last_applied_term, members)
 
-    def _keep(self, skipped: Skipped) -> None:
-        kept = self._stopped.path / KEPT
-        if not kept.exists():
-            partial = kept.with_suffix(".tmp")
+    def _archive(self, skipped: Skipped) -> None:
+        archive = self._stopped.path / KEPT
+        if not archive.exists():
+            partial = archive.with_suffix(".tmp")
             shutil.rmtree(partial, ignore_errors=True)
             try:
-                self._fill(partial, skipped)
-                partial.rename(kept)
+                self._copy_files(partial, skipped)
+                partial.rename(archive)
             finally:
                 shutil.rmtree(partial, ignore_errors=True)
         errors.sync(self._stopped.path)
-        how = f"`raftd inspect {kept} --entries 1-{skipped.last}` lists them"
-        if (kept / KEYS).exists():
-            how = f"to recover their keys, run `raftd restore {kept / KEYS}` on a spare node"
+        how = f"`raftd inspect {archive} --entries 1-{skipped.last}` lists them"
+        if (archive / KEYS).exists():
+            how = f"to recover their keys, run `raftd restore {archive / KEYS}` on a spare node"
         log.warning(
             "raftd 0.1.0 skipped commands that another 0.1.0 release wrote, up to entry %d, so"
             " their changes are not in the store. %s has a copy of that log; %s"
             " (see operations/upgrade.md)",
             skipped.last,
-            kept,
+            archive,
             how,
         )
 
-    def _fill(self, target: Path, skipped: Skipped) -> None:
+    def _copy_files(self, target: Path, skipped: Skipped) -> None:
         """Copy enough of the directory for `raftd inspect`."""
         source = self._stopped.path
         for directory in (target, target / "wal", target / "snapshots"):
@@ -156,7 +156,7 @@ class _Migration:
         with closing(machine), self._stopped.temporary(self._found) as snapshot:
             replay(machine, Skipped(False, last).reader(self._read), last)
             machine.snapshot(snapshot)
-            about = backup.Backup(
+            info = backup.Backup(
                 identity.cluster_id.hex(),
                 last,
                 machine.last_applied_term,
@@ -166,4 +166,4 @@ class _Migration:
                 time.time_ns() // 1_000_000,
             )
             with backup.create(file) as target:
-                founding.write_backup(REAL_FILES, snapshot, target, about)
+                founding.write_backup(REAL_FILES, snapshot, target, info)

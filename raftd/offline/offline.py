@@ -39,8 +39,8 @@ def become_owner_of(directory: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    there = [each.lstat() for each in (directory, *directory.parents) if os.path.lexists(each)]
-    owner = next((each.st_uid for each in there if each.st_uid != 0), 0)
+    existing = [each.lstat() for each in (directory, *directory.parents) if os.path.lexists(each)]
+    owner = next((each.st_uid for each in existing if each.st_uid != 0), 0)
     if owner == 0:
         return
     try:
@@ -79,7 +79,7 @@ def exit_statuses() -> Iterator[None]:
             say.fail(str(error), _STATUSES.get(type(error), ExitStatus.FAILED))
 
 
-def opened(file: Path) -> BinaryIO:
+def open_input(file: Path) -> BinaryIO:
     """Open a file given on the command line for reading, or exit with an error."""
     try:
         return file.open("rb")
@@ -87,7 +87,7 @@ def opened(file: Path) -> BinaryIO:
         say.fail(f"cannot read {file}: {error.strerror or error}", ExitStatus.USAGE)
 
 
-def demand(digest: str, given: str | None, command: str) -> None:
+def confirm_plan(digest: str, given: str | None, command: str) -> None:
     """Exit unless the user confirms the plan by its hash, either with --yes (`given`) or at a
     prompt."""
     if given is None and sys.stdin.isatty():
@@ -105,16 +105,16 @@ def demand(digest: str, given: str | None, command: str) -> None:
         )
 
 
-def rows(pairs: Sequence[tuple[str, str]]) -> None:
+def print_rows(pairs: Sequence[tuple[str, str]]) -> None:
     """Print one (label, text) pair per line, with the texts aligned."""
     width = max(len(title) for title, _ in pairs)
     for title, text in pairs:
-        click.echo(f"{title:{width}}  {clean(text)}")
+        click.echo(f"{title:{width}}  {escape(text)}")
 
 
-def table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
+def print_table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
     """Print a table. A title that begins with a space marks a right-aligned column."""
-    cells = [[title.strip() for title in titles], *[[clean(each) for each in x] for x in lines]]
+    cells = [[title.strip() for title in titles], *[[escape(each) for each in x] for x in lines]]
     widths = [max(len(line[number]) for line in cells) for number in range(len(titles))]
     for line in cells:
         parts = [
@@ -124,12 +124,12 @@ def table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
         click.echo("  ".join(parts).rstrip())
 
 
-def clean(text: str) -> str:
+def escape(text: str) -> str:
     """Escape control characters, so that `text` cannot manipulate the terminal."""
     return "".join(char if char.isprintable() else f"\\x{ord(char):02x}" for char in text)
 
 
-def moment(unix_ms: int) -> str:
+def format_time(unix_ms: int) -> str:
     """Format a timestamp as local time, followed by its age."""
     try:
         local = time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(unix_ms / 1000))
@@ -144,7 +144,7 @@ def moment(unix_ms: int) -> str:
     return f"{local}, {seconds} s ago"
 
 
-def stamp() -> str:
+def timestamp() -> str:
     """Return the current UTC time in a form suitable for file names."""
     return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
 
@@ -170,8 +170,8 @@ def last_applied(directory: Path) -> int:
     if not file.is_file():
         return 0
     try:
-        alone = not database.has_log(file)
-        with closing(database.connect(file, mode="ro", immutable=alone)) as connection:
+        immutable = not database.has_log(file)
+        with closing(database.connect(file, mode="ro", immutable=immutable)) as connection:
             return database.position(connection)[0]
     except (sqlite3.Error, ValueError):
         return 0
@@ -180,17 +180,17 @@ def last_applied(directory: Path) -> int:
 class Progress:
     """A progress bar on standard error, shown only if that is a terminal."""
 
-    def __init__(self, what: str, whole: int) -> None:
-        self._what = what
-        self._whole = max(1, whole)
+    def __init__(self, label: str, total: int) -> None:
+        self._label = label
+        self._total = max(1, total)
         self._shown = -1
         self._terminal = sys.stderr.isatty()
 
     def __call__(self, done: int) -> None:
-        percent = min(100, done * 100 // self._whole)
+        percent = min(100, done * 100 // self._total)
         if not self._terminal or percent == self._shown:
             return
         self._shown = percent
         bar = "#" * (percent * 30 // 100)
         end = "\n" if percent == 100 else ""
-        click.echo(f"\r{self._what}  [{bar:30}] {percent:3d} %{end}", err=True, nl=False)
+        click.echo(f"\r{self._label}  [{bar:30}] {percent:3d} %{end}", err=True, nl=False)

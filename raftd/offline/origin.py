@@ -33,9 +33,9 @@ class Skipped(msgspec.Struct, frozen=True):
 
     def reader(self, read: Read) -> Read:
         """Wrap `read` to turn these commands into no-ops. Their records stay for the log's hash."""
-        return lambda first, last, size: [self._void(each) for each in read(first, last, size)]
+        return lambda first, last, size: [self._as_no_op(each) for each in read(first, last, size)]
 
-    def _void(self, entry: Entry) -> Entry:
+    def _as_no_op(self, entry: Entry) -> Entry:
         if entry.index <= self.last and _is_old(entry) is self.of_first_release:
             return Entry(entry.index, entry.term, EntryType.NO_OP, entry.record)
         return entry
@@ -77,7 +77,7 @@ def examine(found: DirectoryContents, read: Read) -> Origin:
         return Origin(applied, old_state)
     file = found.snapshot_file
     old_snapshot = file is not None and database.format_of(file, tables) == formats.FIRST_RELEASE
-    log = _scan(found, read, whole=old_state or old_snapshot)
+    log = _scan(found, read, full=old_state or old_snapshot)
     stops_second_at = max(log.old_check, in_snapshot if old_snapshot else 0)
     if stops_second_at and not old_state and in_state >= max(stops_second_at, log.old):
         return Origin(applied)  # it was migrated before, and 0.1.0 has run on the result
@@ -89,8 +89,8 @@ def examine(found: DirectoryContents, read: Read) -> Origin:
     return Origin(applied, bool(log.old))
 
 
-def _scan(found: DirectoryContents, read: Read, *, whole: bool) -> _Log:
-    """Find the last entries of each release. Unless `whole` is set, stop early if the log begins
+def _scan(found: DirectoryContents, read: Read, *, full: bool) -> _Log:
+    """Find the last entries of each release. Unless `full` is set, stop early if the log begins
     with an entry of the second release."""
     log = _Log()
     for entry in _entries(found, read):
@@ -101,7 +101,7 @@ def _scan(found: DirectoryContents, read: Read, *, whole: bool) -> _Log:
         elif is_old is not None:
             log.new = entry.index
             log.new_check = entry.index if is_check else log.new_check
-            if not (whole or log.old):
+            if not (full or log.old):
                 break
     return log
 

@@ -16,11 +16,11 @@ from raftd.storage.files import PRIVATE, Files
 
 
 class Overlay(Files):
-    """A view of `below` without the files in `hidden`. Each file in `cut` reads as zeros from the
+    """A view of `base` without the files in `hidden`. Each file in `cut` reads as zeros from the
     given offset onward."""
 
-    def __init__(self, below: Files, hidden: Collection[Path], cut: Mapping[Path, int]) -> None:
-        self._below = below
+    def __init__(self, base: Files, hidden: Collection[Path], cut: Mapping[Path, int]) -> None:
+        self._base = base
         self._hidden = hidden
         self._cut = cut
         self._opened: dict[int, int] = {}
@@ -28,30 +28,30 @@ class Overlay(Files):
     def open(self, path: Path) -> int:
         if path in self._hidden:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
-        handle = self._below.open(path)
+        handle = self._base.open(path)
         if path in self._cut:
             self._opened[handle] = self._cut[path]
         return handle
 
     def close(self, handle: int) -> None:
         self._opened.pop(handle, None)
-        self._below.close(handle)
+        self._base.close(handle)
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
-        data = self._below.pread(handle, size, offset)
+        data = self._base.pread(handle, size, offset)
         end = self._opened.get(handle)
         if end is None or offset + len(data) <= end:
             return data
         return data[: max(0, end - offset)].ljust(len(data), b"\0")
 
     def listdir(self, path: Path) -> list[str]:
-        return [name for name in self._below.listdir(path) if path / name not in self._hidden]
+        return [name for name in self._base.listdir(path) if path / name not in self._hidden]
 
     def size(self, path: Path) -> int | None:
-        return None if path in self._hidden else self._below.size(path)
+        return None if path in self._hidden else self._base.size(path)
 
     def random(self, size: int) -> bytes:
-        return self._below.random(size)
+        return self._base.random(size)
 
     def create(self, path: Path) -> int:
         raise _read_only(path)

@@ -17,7 +17,7 @@ from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.offline import founding, membership, offline, origin, replacing
-from raftd.offline.clients import say_clients
+from raftd.offline.clients import print_clients
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
 from raftd.offline.stopped import Stopped, new_identity, seed
@@ -93,13 +93,15 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
                 )
             plan = _plan(stopped, loaded)
             if target is not None:
-                offline.rows(_data(plan, directory))
+                offline.print_rows(_data_rows(plan, directory))
                 _write_backup(stopped, loaded, plan, target)
                 click.echo(f"\nWrote the backup {file}; nothing was changed in {stopped.path}.")
                 return
             has_keys = bool(membership.newest(loaded).keys)
-            offline.rows([*_data(plan, directory), *_new_cluster(plan, has_keys=has_keys)])
-            offline.demand(digest_of(plan), digest, f"raftd recover {directory}")
+            offline.print_rows(
+                [*_data_rows(plan, directory), *_member_rows(plan, has_keys=has_keys)]
+            )
+            offline.confirm_plan(digest_of(plan), digest, f"raftd recover {directory}")
             invited = _recover(stopped, loaded, plan)
         _finish(directory, invited)
 
@@ -146,11 +148,11 @@ def _plan(stopped: Stopped, loaded: DirectoryContents) -> Plan:
     )
 
 
-def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
+def _data_rows(plan: Plan, directory: Path) -> list[tuple[str, str]]:
     """Return the rows that describe which data the new cluster or the backup will contain."""
     written = ""
     if plan.last_time_ms is not None:
-        written = f", written {offline.moment(plan.last_time_ms)}"
+        written = f", written {offline.format_time(plan.last_time_ms)}"
     return [
         ("Directory", str(directory)),
         ("Node", f"{plan.node}, of cluster {plan.cluster_id.hex()}"),
@@ -160,7 +162,7 @@ def _data(plan: Plan, directory: Path) -> list[tuple[str, str]]:
     ]
 
 
-def _new_cluster(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
+def _member_rows(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     """Return the rows that describe what happens to the members."""
     excluded = [("Excluded", "no other members")]
     if others := [name for name in plan.members if name != plan.node]:
@@ -187,7 +189,7 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
     """Create the new data directory in DIR/recovered, leaving the old data unchanged. Return a join
     token for each other member, if the members have their own keys."""
     members = membership.newest(loaded)
-    alone = Configuration(
+    single = Configuration(
         (plan.node,),
         addresses={plan.node: members.addresses.get(plan.node, "")},
         revoked=members.revoked,
@@ -206,13 +208,13 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
             old.save(Keyring())  # or a resumed replacement would mistake the new file for the old
         key, now_ms = store.new_key(plan.node), time.time_ns() // 1_000_000
         learners = set(members.learners) - set(members.promotions)
-        alone, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
+        single, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
     first_index = founding.first_index(plan.last_index, time.time_ns())
 
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
         database.begin_at(path, first_index, leases.begin_anew)
-        say_clients(path)
+        print_clients(path)
         if keyring is not None:
             store.save(keyring)
 
@@ -220,7 +222,7 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
         stopped.files,
         stopped.path / replacing.NEW,
         new_identity(stopped.files, plan.node, stopped.files.random(16)),
-        SnapshotMetadata(first_index - 1, plan.last_term, alone),
+        SnapshotMetadata(first_index - 1, plan.last_term, single),
         write,
         replace=True,
     )
@@ -249,11 +251,13 @@ def _finish(directory: Path, invited: dict[str, str]) -> None:
 
 def _name_for_old_data(directory: Path) -> str:
     """Return a new directory name for the old data, or that of an interrupted replacement."""
-    olds = [name for name in REAL_FILES.listdir(directory) if name.startswith("before-recover-")]
-    if olds and replacing.is_unfinished(REAL_FILES, directory):
-        return olds[-1]
-    name = f"before-recover-{offline.stamp()}"
-    return f"{name}-{len(olds) + 1}" if name in olds else name
+    existing = [
+        name for name in REAL_FILES.listdir(directory) if name.startswith("before-recover-")
+    ]
+    if existing and replacing.is_unfinished(REAL_FILES, directory):
+        return existing[-1]
+    name = f"before-recover-{offline.timestamp()}"
+    return f"{name}-{len(existing) + 1}" if name in existing else name
 
 
 def _write_state(stopped: Stopped, loaded: DirectoryContents, path: Path) -> None:
@@ -274,7 +278,7 @@ def _write_state(stopped: Stopped, loaded: DirectoryContents, path: Path) -> Non
 
 
 def _write_backup(stopped: Stopped, loaded: DirectoryContents, plan: Plan, file: BinaryIO) -> None:
-    about = Backup(
+    info = Backup(
         plan.cluster_id.hex(),
         plan.last_index,
         plan.last_term,
@@ -285,4 +289,4 @@ def _write_backup(stopped: Stopped, loaded: DirectoryContents, plan: Plan, file:
     )
     with stopped.temporary(loaded) as snapshot:
         _write_state(stopped, loaded, snapshot)
-        founding.write_backup(stopped.files, snapshot, file, about)
+        founding.write_backup(stopped.files, snapshot, file, info)

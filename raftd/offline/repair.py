@@ -1,4 +1,4 @@
-"""Repairs a corrupt data directory: `make_plan` chooses a repair, and `carry_out` applies it.
+"""Repairs a corrupt data directory: `make_plan` chooses a repair, and `apply_plan` applies it.
 
 A repair removes the first of the following that is sufficient:
 
@@ -24,10 +24,10 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.offline.membership import demand_key
+from raftd.offline.membership import require_key
 from raftd.offline.overlay import Overlay
 from raftd.offline.stopped import Stopped
-from raftd.offline.survey import SegmentFound, Survey, survey
+from raftd.offline.survey import SegmentScan, Survey, survey
 from raftd.storage import snapshots
 from raftd.storage.errors import (
     DirectoryDamaged,
@@ -40,7 +40,7 @@ from raftd.storage.opening import DirectoryContents
 from raftd.storage.segment import SECTOR
 
 STATE = "state"
-_PIECE = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class Irreparable(StorageError):
@@ -102,15 +102,15 @@ def make_plan(stopped: Stopped) -> Plan:
     except DirectoryDamaged as error:
         with storage_errors("read", stopped.path):
             found = survey(stopped.files, stopped.directory)
-            for attempt in _attempts(stopped, found, error):
-                if (plan := attempt.plan(stopped, found, error.last_index or 0)) is not None:
+            for option in _candidates(stopped, found, error):
+                if (plan := option.plan(stopped, found, error.last_index or 0)) is not None:
                     return plan
         raise Irreparable(stopped.path, error) from error
-    demand_key(stopped, loaded)
+    require_key(stopped, loaded)
     return Plan(loaded.document.identity.name, _torn(loaded), None, loaded.last_index)
 
 
-class _Attempt(msgspec.Struct):
+class _Candidate(msgspec.Struct):
     """A candidate repair. It removes all corrupt snapshots, the first `first` segments, the end of
     one segment (`cut`), and all segments from position `rest` onward."""
 
@@ -139,18 +139,18 @@ class _Attempt(msgspec.Struct):
         steps += [SetAside(each.path, why) for each in found.segments[self.rest :]]
         if self.cut is not None:
             steps.append(self.cut)
-        loses = self.cut is not None or self.rest < len(found.segments)
+        is_lossy = self.cut is not None or self.rest < len(found.segments)
         hidden = {step.path for step in steps if isinstance(step, SetAside)}
         cut = {self.cut.path: self.cut.offset} if self.cut is not None else {}
         try:
-            loaded = stopped.load(Overlay(stopped.files, hidden, cut), any_end=loses)
+            loaded = stopped.load(Overlay(stopped.files, hidden, cut), any_end=is_lossy)
         except (DirectoryDamaged, DirectoryMismatch):
             return None
         last_known = max(_last_known(found), missed)
-        if not loses and loaded.last_index < last_known:
+        if not is_lossy and loaded.last_index < last_known:
             return None
         lost = None
-        if loses:
+        if is_lossy:
             steps.append(
                 SetAside(stopped.path / STATE, "it may reflect entries that are lost from the log")
             )
@@ -158,43 +158,43 @@ class _Attempt(msgspec.Struct):
         return Plan(loaded.document.identity.name, tuple(steps), lost, loaded.last_index)
 
 
-def _attempts(stopped: Stopped, found: Survey, error: DirectoryDamaged) -> Iterator[_Attempt]:
+def _candidates(stopped: Stopped, found: Survey, error: DirectoryDamaged) -> Iterator[_Candidate]:
     """Yield the candidate repairs, starting with those that lose no entries."""
     segments = found.segments
     if not segments:
         return
-    whole = len(segments)
+    count = len(segments)
     covered = max((each.index for each in found.snapshots if each.fault is None), default=0)
     firsts = [0]
     firsts += [
         number
-        for number in range(1, whole)
+        for number in range(1, count)
         if segments[number].header is not None and (segments[number].first_index <= covered + 1)
     ]
     for first in firsts:
-        yield _Attempt(first, None, whole)
+        yield _Candidate(first, None, count)
     closed = found.document.closed if found.document is not None else None
     if closed is not None and not any(each.fault for each in segments):
-        yield _Attempt(0, Cut(segments[-1].path, segments[-1].end, "the log ends here"), whole)
+        yield _Candidate(0, Cut(segments[-1].path, segments[-1].end, "the log ends here"), count)
     for first in firsts:
-        number = _first_bad(segments, first, error)
+        number = _first_corrupt(segments, first, error)
         bad = segments[number]
         if bad.fault is None:
-            yield _Attempt(first, Cut(bad.path, *_end(bad)), number + 1)
+            yield _Candidate(first, Cut(bad.path, *_end(bad)), number + 1)
         if bad.header is not None and bad.end > SECTOR and bad.fault is not None:
-            yield _Attempt(first, Cut(bad.path, bad.end, bad.fault.reason), number + 1)
+            yield _Candidate(first, Cut(bad.path, bad.end, bad.fault.reason), number + 1)
         elif number > first:
             before = segments[number - 1]
-            yield _Attempt(first, Cut(before.path, *_end(before)), number)
+            yield _Candidate(first, Cut(before.path, *_end(before)), number)
 
 
-def _end(segment: SegmentFound) -> tuple[int, str]:
+def _end(segment: SegmentScan) -> tuple[int, str]:
     """Return the offset at which the segment's entries end, before any seal, and a reason."""
     end = segment.last_frame if segment.sealed else segment.end
     return end, "the log ends here"
 
 
-def _first_bad(segments: tuple[SegmentFound, ...], first: int, error: DirectoryDamaged) -> int:
+def _first_corrupt(segments: tuple[SegmentScan, ...], first: int, error: DirectoryDamaged) -> int:
     """Return the position of the first segment that is corrupt or out of sequence, or else of the
     last segment."""
     for number in range(first, len(segments)):
@@ -229,7 +229,7 @@ def _torn(loaded: DirectoryContents) -> tuple[Cut, ...]:
     return (Cut(last.path, last.used, why),)
 
 
-def carry_out(stopped: Stopped, plan: Plan, aside: Path) -> None:
+def apply_plan(stopped: Stopped, plan: Plan, aside: Path) -> None:
     """Apply the plan, and save the removed data in the new directory `aside`.
 
     Copies of all bytes that will be overwritten are durable before anything changes. After a crash,
@@ -270,9 +270,9 @@ def _copy(stopped: Stopped, cut: Cut, to: Path) -> None:
     try:
         with naming(to):
             done = 0
-            while piece := files.read_all(source, _PIECE, cut.offset + done):
-                files.write_all(target, piece, done)
-                done += len(piece)
+            while chunk := files.read_all(source, _CHUNK_BYTES, cut.offset + done):
+                files.write_all(target, chunk, done)
+                done += len(chunk)
             files.fsync(target)
     finally:
         files.close(source)

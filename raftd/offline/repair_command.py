@@ -8,7 +8,7 @@ import click
 
 from raftd.offline import offline
 from raftd.offline.inspect import DIRECTORY
-from raftd.offline.repair import Cut, Plan, carry_out, make_plan
+from raftd.offline.repair import Cut, Plan, apply_plan, make_plan
 
 
 @click.command("repair", short_help="Repair the corrupt data directory of a stopped node.")
@@ -36,11 +36,11 @@ def repair(directory: Path, digest: str | None) -> None:
         if not plan.steps:
             click.echo(f"No corruption found in {directory}: nothing to repair.")
             return
-        aside = directory / f"set-aside-{offline.stamp()}"
+        aside = directory / f"set-aside-{offline.timestamp()}"
         _show(plan, directory, aside)
         if plan.lost is not None:
-            offline.demand(plan.digest, digest, f"raftd repair {directory}")
-        carry_out(stopped, plan, aside)
+            offline.confirm_plan(plan.digest, digest, f"raftd repair {directory}")
+        apply_plan(stopped, plan, aside)
         loaded = stopped.load()
         click.echo(
             f"Done: the log ends at entry {loaded.last_index}. The removed data is in {aside}."
@@ -52,7 +52,7 @@ def _show(plan: Plan, directory: Path, aside: Path) -> None:
     for step in plan.steps:
         name = step.path.relative_to(directory)
         what = f"cut {name} at byte {step.offset}" if isinstance(step, Cut) else f"move {name}"
-        click.echo(offline.clean(f"  {what}: {step.why}"))
+        click.echo(offline.escape(f"  {what}: {step.why}"))
     if plan.lost is None:
         click.echo("No acknowledged entries will be lost.")
         return

@@ -104,31 +104,31 @@ def restore(
     if with_tokens or config.own_keys:
         _restore_with_tokens(file, config, given, chosen, keep_leases)
         return
-    with offline.exit_statuses(), offline.opened(file) as opened:
+    with offline.exit_statuses(), offline.open_input(file) as opened:
         source = open_source(opened, config, given, keep_leases=keep_leases)
-        about = source.about
+        info = source.info
         target = Path(os.path.realpath(config.data_dir))
-        _demand_no_data(target)
-        first_index = _first_index(about, chosen)
-        config = _with_agreed_members(config, about, given)
+        _require_no_data(target)
+        first_index = _first_index(info, chosen)
+        config = _with_agreed_members(config, info, given)
         offline.become_owner_of(target)
         members = Configuration(tuple(sorted(config.members)), addresses=dict(config.members))
-        begin = SnapshotMetadata(first_index - 1, about.last_included_term, members)
-        cluster_id = founding.new_cluster_id(config, about, first_index)
+        begin = SnapshotMetadata(first_index - 1, info.last_included_term, members)
+        cluster_id = founding.new_cluster_id(config, info, first_index)
         identity = new_identity(REAL_FILES, config.name, cluster_id)
         seed(REAL_FILES, target, identity, begin, partial(source.write_state, first_index))
     source.report(target)
-    offline.rows([("Cluster id", cluster_id.hex()), ("Members", ", ".join(members.members))])
+    offline.print_rows([("Cluster id", cluster_id.hex()), ("Members", ", ".join(members.members))])
     others = [name for name in members.members if name != config.name]
     if not others:
-        click.echo(f"\n{_how_to_start(config.name)}")
+        click.echo(f"\n{_start_hint(config.name)}")
     elif chosen is not None:
         click.echo(
             "\nCheck that the cluster ID is the same on all hosts. Restore all hosts, then start"
             "\nthe nodes."
         )
     else:
-        _tell_next(file, given, first_index, others, target, keep_leases)
+        _print_next_steps(file, given, first_index, others, target, keep_leases)
 
 
 def _restore_with_tokens(
@@ -137,13 +137,13 @@ def _restore_with_tokens(
     """Create a cluster with this node as its only voter, and without the old certificates."""
     from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
 
-    with offline.exit_statuses(), offline.opened(file) as opened:
+    with offline.exit_statuses(), offline.open_input(file) as opened:
         source = open_source(opened, config, given, keep_leases=keep_leases)
-        about = source.about
-        node, addresses = restore_tokens.prepare(config, about, given)
+        info = source.info
+        node, addresses = restore_tokens.prepare(config, info, given)
         target = Path(os.path.realpath(node.config.data_dir))
-        _demand_no_data(target)
-        first_index = _first_index(about, chosen)
+        _require_no_data(target)
+        first_index = _first_index(info, chosen)
         store = KeyStore(target)
         key, now_ms = store.new_key(node.name), time.time_ns() // 1_000_000
         members, keyring, invited = tokens.found(node.name, key, addresses, now_ms)
@@ -156,24 +156,26 @@ def _restore_with_tokens(
             source.write_state(first_index, path)
             store.save(keyring)
 
-        begin = SnapshotMetadata(first_index - 1, about.last_included_term, members)
+        begin = SnapshotMetadata(first_index - 1, info.last_included_term, members)
         identity = new_identity(REAL_FILES, node.name, REAL_FILES.random(16))
         seed(REAL_FILES, target, identity, begin, write)
     source.report(target)
-    offline.rows([("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))])
+    offline.print_rows(
+        [("Cluster id", identity.cluster_id.hex()), ("Members", ", ".join(addresses))]
+    )
     click.echo(
-        f"\n{_how_to_start(node.name)}"
+        f"\n{_start_hint(node.name)}"
         "\nDo not restore the backup on the other hosts. If you have not done so yet,"
         "\nmove their old data directories away."
     )
     say_tokens(invited)
 
 
-def _how_to_start(name: str) -> str:
+def _start_hint(name: str) -> str:
     return f"Start the node, for example with `systemctl enable --now raftd@{name}`."
 
 
-def _demand_no_data(target: Path) -> None:
+def _require_no_data(target: Path) -> None:
     """Raise DirectoryMismatch if `target` contains a node's data, even if it is corrupt."""
     try:
         is_free = node_in(REAL_FILES, target) is None
@@ -187,11 +189,11 @@ def _demand_no_data(target: Path) -> None:
         )
 
 
-def _first_index(about: Backup, chosen: int | None) -> int:
+def _first_index(info: Backup, chosen: int | None) -> int:
     """Return the first log index of the new cluster. Exit if `chosen` is too low."""
     if chosen is None:
-        return founding.first_index(about.last_included_index, time.time_ns())
-    if chosen < about.last_included_index + founding.LEAST_GAP:
+        return founding.first_index(info.last_included_index, time.time_ns())
+    if chosen < info.last_included_index + founding.MIN_GAP:
         say.fail(
             f"--first-index {chosen} is too low for this backup; copy the command that `raftd"
             " restore` printed on the first host",
@@ -200,19 +202,19 @@ def _first_index(about: Backup, chosen: int | None) -> int:
     return chosen
 
 
-def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Config:
+def _with_agreed_members(config: Config, info: Backup, given: str | None) -> Config:
     """Return the configuration with the members of the new cluster, taken from the backup or from
     `given`. All hosts must use the same members, or they would form different clusters."""
-    is_alone = config.members.keys() == about.members.keys() == {config.name}
-    if new_file.is_trial(config.source) and (given or not is_alone):
+    is_single = config.members.keys() == info.members.keys() == {config.name}
+    if new_file.is_trial(config.source) and (given or not is_single):
         say.fail(
             f"{config.source} is only an example; run `raftd init` first to write this"
             " host's configuration, or add --tokens",
             ExitStatus.USAGE,
         )
     if given is None:
-        if config.join or not (is_alone or config.members == about.members):
-            _refuse(config, about)
+        if config.join or not (is_single or config.members == info.members):
+            _reject_members(config, info)
         return config
     members = hosts.members(given.split(","), encrypted=False)
     if config.join is None and config.members == members:
@@ -221,8 +223,8 @@ def _with_agreed_members(config: Config, about: Backup, given: str | None) -> Co
     return new_file.write(config.source, text, force=True, check_data=False)
 
 
-def _refuse(config: Config, about: Backup) -> None:
-    offline.rows([("Backup", _list(about.members)), ("Configuration", _list(config.members))])
+def _reject_members(config: Config, info: Backup) -> None:
+    offline.print_rows([("Backup", _list(info.members)), ("Configuration", _list(config.members))])
     why = (
         "is set up to join an existing cluster"
         if config.join
@@ -240,7 +242,7 @@ def _list(members: Mapping[str, str]) -> str:
     return ",".join(f"{name}={url}" for name, url in sorted(members.items()))
 
 
-def _tell_next(
+def _print_next_steps(
     file: Path,
     given: str | None,
     first_index: int,

@@ -13,14 +13,14 @@ from raftd.storage.backup import Backup
 
 
 def prepare(
-    config: Config | None, about: Backup, given: str | None
+    config: Config | None, info: Backup, given: str | None
 ) -> tuple[LocalNode, dict[str, str]]:
     """Return this node and the addresses of all members, without changing anything.
 
     Without a configuration, this node is the member whose address belongs to this host. Exit if
     this node is not one of the members."""
-    words = [f"{name}={url}" for name, url in about.members.items() if "tcp://" in url]
-    members = hosts.members(words if given is None else given.split(","), encrypted=True)
+    entries = [f"{name}={url}" for name, url in info.members.items() if "tcp://" in url]
+    members = hosts.members(entries if given is None else given.split(","), encrypted=True)
     file: Path | None = None
     if config is None:
         name = next((name for name, url in members.items() if hosts.is_here(url)), "")

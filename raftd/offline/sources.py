@@ -11,7 +11,7 @@ from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
 from raftd.offline import offline
-from raftd.offline.clients import say_clients
+from raftd.offline.clients import print_clients
 from raftd.state_machine import copies, database
 from raftd.state_machine.errors import CorruptState
 from raftd.state_machine.kv import leases
@@ -22,7 +22,7 @@ from raftd.storage.files import REAL_FILES, naming
 
 
 class Source(Protocol):
-    about: Backup
+    info: Backup
 
     def write_state(self, first_index: int, path: Path) -> None:
         """Create the state file `path` for a cluster whose log begins at `first_index`. Raises
@@ -66,24 +66,24 @@ class BackupSource:
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
-        self.about = backup.read(file)
+        self.info = backup.read(file)
 
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")
         database.begin_at(path, first_index, leases.begin_anew)
-        say_clients(path)
+        print_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:
         """Copy the state to the new file `path`, verify it, and upgrade its format."""
-        source, about = self._file, self.about
-        progress = offline.Progress(activity, about.size)
+        source, info = self._file, self.info
+        progress = offline.Progress(activity, info.size)
         handle = REAL_FILES.create(path)
         try:
             done = 0
-            for piece in backup.pieces(source, about):
+            for chunk in backup.pieces(source, info):
                 with naming(path):
-                    REAL_FILES.write_all(handle, piece, done)
-                done += len(piece)
+                    REAL_FILES.write_all(handle, chunk, done)
+                done += len(chunk)
                 progress(done)
         finally:
             REAL_FILES.close(handle)
@@ -93,15 +93,15 @@ class BackupSource:
             raise InvalidBackup(
                 f"{source.name}: the data in the backup is unusable: {error}"
             ) from error
-        if index != about.last_included_index:
+        if index != info.last_included_index:
             raise InvalidBackup(
                 f"{source.name}: the backup contains the state up to entry {index}, but its"
-                f" metadata says {about.last_included_index}"
+                f" metadata says {info.last_included_index}"
             )
         copies.convert(path, KeyValueTables())
 
     def report(self, target: Path) -> None:
-        click.echo(f"Restored all entries up to {self.about.last_included_index} to {target}.")
+        click.echo(f"Restored all entries up to {self.info.last_included_index} to {target}.")
         click.echo(
             "Stop all nodes of the old cluster before you start the new one. Otherwise, a"
             "\nservice could run in both clusters (split-brain)."

@@ -64,10 +64,10 @@ class Stopped:
                     " start the node, or run `raftd restore` again",
                 )
             last_applied = None if any_end else lambda: self._last_applied(self.path)
-            _demand_known_format(self.path / "state" / "kv.db")
+            _check_format(self.path / "state" / "kv.db")
             found = look(files, directory, document, last_applied)
             if found.snapshot_file is not None:
-                _demand_known_format(found.snapshot_file)
+                _check_format(found.snapshot_file)
             return found
 
     @contextmanager
@@ -103,7 +103,7 @@ class Stopped:
         self.close()
 
 
-def _demand_known_format(state: Path) -> None:
+def _check_format(state: Path) -> None:
     try:
         database.format_of(state, KeyValueTables())
     except NotSupported as error:

@@ -29,7 +29,7 @@ from raftd.wire import record
 Fault = DirectoryDamaged | DirectoryMismatch
 
 
-class SnapshotFound(msgspec.Struct, frozen=True):
+class SnapshotScan(msgspec.Struct, frozen=True):
     """A snapshot that has a .meta file. `metadata` is None if either file is corrupt."""
 
     index: int
@@ -38,7 +38,7 @@ class SnapshotFound(msgspec.Struct, frozen=True):
     fault: Fault | None
 
 
-class SegmentFound(msgspec.Struct, frozen=True):
+class SegmentScan(msgspec.Struct, frozen=True):
     """One segment file of the log, read independently of the others.
 
     Its valid frames hold the entries `first_index` to `last_index`. If there are none, `last_index`
@@ -73,8 +73,8 @@ class Survey(msgspec.Struct, frozen=True):
     hard_state: HardState | None
     one_slot_only: bool
     """Whether one of the two copies of the term and vote is invalid."""
-    snapshots: tuple[SnapshotFound, ...]
-    segments: tuple[SegmentFound, ...]
+    snapshots: tuple[SnapshotScan, ...]
+    segments: tuple[SegmentScan, ...]
     leftovers: tuple[Path, ...]
     """Temporary files that a crash left behind, or the spare segment."""
     faults: tuple[Fault, ...]
@@ -112,7 +112,7 @@ def survey(files: Files, directory: Directory) -> Survey:
     return Survey(document, hard_state, one_slot_only, found, segments, leftovers, tuple(faults))
 
 
-def entries_in(files: Files, segment: SegmentFound) -> Iterator[Entry]:
+def entries_in(files: Files, segment: SegmentScan) -> Iterator[Entry]:
     """Yield the entries in the valid frames of a segment, in the order in which they were written.
     Later entries can replace earlier ones."""
     if segment.header is None:
@@ -128,7 +128,7 @@ def entries_in(files: Files, segment: SegmentFound) -> Iterator[Entry]:
             scan.release()
 
 
-def _snapshots(files: Files, directory: Path, faults: list[Fault]) -> tuple[SnapshotFound, ...]:
+def _snapshots(files: Files, directory: Path, faults: list[Fault]) -> tuple[SnapshotScan, ...]:
     if files.size(directory) is None:
         faults.append(DirectoryDamaged(directory, "the snapshot directory is missing"))
         return ()
@@ -140,11 +140,11 @@ def _snapshots(files: Files, directory: Path, faults: list[Fault]) -> tuple[Snap
         except (DirectoryDamaged, DirectoryMismatch) as error:
             fault = error
             faults.append(error)
-        found.append(SnapshotFound(index, term, metadata, fault))
+        found.append(SnapshotScan(index, term, metadata, fault))
     return tuple(found)
 
 
-def _segments(files: Files, directory: Path, faults: list[Fault]) -> tuple[SegmentFound, ...]:
+def _segments(files: Files, directory: Path, faults: list[Fault]) -> tuple[SegmentScan, ...]:
     if files.size(directory) is None:
         faults.append(DirectoryDamaged(directory, "the log is missing"))
         return ()
@@ -154,7 +154,7 @@ def _segments(files: Files, directory: Path, faults: list[Fault]) -> tuple[Segme
     return tuple(found)
 
 
-def _segment(files: Files, path: Path) -> SegmentFound:
+def _segment(files: Files, path: Path) -> SegmentScan:
     _, first = parse_name(path.name) or (0, 0)
     size = files.size(path) or 0
     fault: Fault | None = None
@@ -173,7 +173,7 @@ def _segment(files: Files, path: Path) -> SegmentFound:
             else DirectoryDamaged(path, str(error), offset=0, first_index=first)
         )
     if fault is not None:
-        return SegmentFound(path, None, first, first - 1, 0, 0, 0, False, 0, size, fault)
+        return SegmentScan(path, None, first, first - 1, 0, 0, 0, False, 0, size, fault)
     scan = Scan(files, files.open(path), path, header, size)
     log = Replay()
     log.index.restart(header.first_index)
@@ -188,7 +188,7 @@ def _segment(files: Files, path: Path) -> SegmentFound:
     while index.words and index.words[-1] & OFFSET_MASK >= scan.end:
         index.truncate_from(index.last_index)  # this entry is in the corrupt frame
     torn = scan.torn.end - scan.end if scan.torn is not None and fault is None else 0
-    return SegmentFound(
+    return SegmentScan(
         path,
         header,
         index.first_index,

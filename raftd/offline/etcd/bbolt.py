@@ -85,10 +85,10 @@ class Reader:
 
     def _node(self, page: int, seen: set[int]) -> bytes:
         start = page * self._page_size
-        own, _, _, further = HEADER.unpack(self._read(start, HEADER.size))
-        node = self._read(start, (1 + further) * self._page_size)
-        pages = range(page, page + 1 + further)
-        if own != page or not seen.isdisjoint(pages):
+        page_id, _, _, overflow = HEADER.unpack(self._read(start, HEADER.size))
+        node = self._read(start, (1 + overflow) * self._page_size)
+        pages = range(page, page + 1 + overflow)
+        if page_id != page or not seen.isdisjoint(pages):
             raise Malformed(f"page {page} has the wrong ID or is referenced twice")
         seen.update(pages)
         return node

@@ -38,13 +38,13 @@ from raftd.storage.backup import Backup, InvalidBackup
 from raftd.storage.files import REAL_FILES
 
 MAX_VALUE_BYTES = 2 << 20
-_LEAST_TTL_MS = 7000
+_MIN_TTL_MS = 7000
 """The minimum TTL for the default election timeouts. Local settings must not affect the state."""
 _TERM = 1
 _WRITER = writers.stored("etcd", writers.IMPORTED)
-_NAMED = 5
+_MAX_EXAMPLES = 5
 """How many examples of each kind of unsupported data an error message lists."""
-_MISFITS = {
+_UNSUPPORTED = {
     "keys under raftd/": f"SELECT key FROM items WHERE NOT ({VISIBLE})",
     f"keys longer than {MAX_KEY_BYTES} bytes": (
         f"SELECT key FROM items WHERE length(key) > {MAX_KEY_BYTES}"
@@ -78,13 +78,13 @@ class EtcdSource:
         with self._reading():
             self._snapshot = found = Snapshot(file)
             self._users = Users(Reader(file, found.size))
-        if found.revision > founding.MAX_FIRST_INDEX - founding.LEAST_GAP:
+        if found.revision > founding.MAX_FIRST_INDEX - founding.MIN_GAP:
             raise InvalidBackup(f"{self._name}: revision {found.revision} is too high for raftd")
         # The cluster ID is derived from this, so hosts that disagree about leases reject each
         # other. The same applies to hosts with raftd 0.2, which does not import users.
         users = b"users" if self._users.clients else b""
         digest = hashlib.sha256(found.sha256 + bytes([keep_leases]) + users).hexdigest()
-        self.about = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
+        self.info = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
 
     def write_state(self, first_index: int, path: Path) -> None:
         REAL_FILES.close(REAL_FILES.create(path))
@@ -123,8 +123,8 @@ class EtcdSource:
             " FROM items WHERE key = ? AND event = ?",
             ((each.value, *origin, each.key, event) for event, each in self._events("values  ")),
         ).rowcount
-        if misfits := "; ".join(_misfits(cursor)):
-            self._refuse(misfits)
+        if unsupported := "; ".join(_unsupported(cursor)):
+            self._refuse(unsupported)
         self._add_clients(cursor, origin)
         cursor.execute("INSERT INTO trimmed VALUES (1, ?)", (first_index - 1,))
         cursor.execute("UPDATE position SET last_applied_term = ?", (_TERM,))
@@ -187,17 +187,17 @@ class EtcdSource:
             ) from error
 
 
-def _count(number: int, thing: str) -> str:
-    return f"{number} {thing}{'' if number == 1 else 's'}"
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def _ttl_ms(seconds: int) -> int:
-    return min(max(seconds * 1000, _LEAST_TTL_MS), MAX_TTL_MS)
+    return min(max(seconds * 1000, _MIN_TTL_MS), MAX_TTL_MS)
 
 
-def _misfits(cursor: sqlite3.Cursor) -> Iterator[str]:
-    for what, query in _MISFITS.items():
-        if first := cursor.execute(query).fetchmany(_NAMED):
+def _unsupported(cursor: sqlite3.Cursor) -> Iterator[str]:
+    for what, query in _UNSUPPORTED.items():
+        if first := cursor.execute(query).fetchmany(_MAX_EXAMPLES):
             names = (show(each) if isinstance(each, bytes) else f"{each:x}" for (each,) in first)
             more = sum(1 for _ in cursor)
             yield f"{what} ({', '.join(names)}{f' and {more} more' if more else ''})"

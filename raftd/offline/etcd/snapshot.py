@@ -17,7 +17,7 @@ from raftd.offline.offline import Progress
 
 _HASH_BYTES = 32
 _SECTOR = 512
-_PIECE = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class Snapshot:
@@ -68,9 +68,9 @@ class Snapshot:
 def _sha256(file: BinaryIO, size: int) -> bytes:
     digest, progress = hashlib.sha256(), Progress("checksum", size)
     file.seek(0)
-    for start in range(0, size, _PIECE):
-        digest.update(file.read(min(_PIECE, size - start)))
-        progress(start + _PIECE)
+    for start in range(0, size, _CHUNK_BYTES):
+        digest.update(file.read(min(_CHUNK_BYTES, size - start)))
+        progress(start + _CHUNK_BYTES)
     return digest.digest()
 
 

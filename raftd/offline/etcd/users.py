@@ -18,7 +18,7 @@ from raftd.api.base.rights import covers, end_of
 from raftd.config import say
 from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message, pb
-from raftd.offline.clients import table_of
+from raftd.offline.clients import client_table
 from raftd.offline.etcd.bbolt import Malformed, Reader
 from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.intervals import NO_END
@@ -32,7 +32,7 @@ class Users:
 
     def __init__(self, database: Reader) -> None:
         self.clients: dict[str, Client] = {}
-        self.left_out: list[str] = []
+        self.skipped: list[str] = []
         """A description of each user or permission that could not be imported."""
         self.auth_enabled = (b"authEnabled", b"\1") in database.pairs(b"auth")
         """Whether authentication was enabled in etcd."""
@@ -52,10 +52,10 @@ class Users:
         name = stored_name.decode(errors="surrogateescape")
         password = "" if user.options.no_password else user.password.decode("latin-1")
         if not is_name(name):
-            self.left_out.append(f"the user {show(stored_name)}: not a valid client name")
+            self.skipped.append(f"the user {show(stored_name)}: not a valid client name")
         elif password and not password_hash.is_usable(password):
             limit = password_hash.MAX_COST
-            self.left_out.append(
+            self.skipped.append(
                 f"the user {name}: the password hash is not bcrypt with a cost of at most {limit}"
             )
         elif b"root" in user.roles:
@@ -75,7 +75,7 @@ class Users:
             if prefix is None or prefix.startswith(PREFIX):
                 why = "only prefixes are supported" if prefix is None else "raftd/ is reserved"
                 verb = _VERBS.get(each.kind, "use")
-                self.left_out.append(f"permission for {name} to {verb} {_keys_of(each)}: {why}")
+                self.skipped.append(f"permission for {name} to {verb} {_keys_of(each)}: {why}")
                 continue
             if each.kind in {_READ, _READ_WRITE}:
                 read.add(prefix)
@@ -85,7 +85,7 @@ class Users:
         for prefix in sorted(write):
             if not covers(readable, prefix, end_of(prefix)):
                 write.remove(prefix)
-                self.left_out.append(
+                self.skipped.append(
                     f"permission for {name} to write {show(prefix)}: it would also allow reading"
                 )
         return tuple(sorted(read - write)), tuple(sorted(write))
@@ -94,9 +94,9 @@ class Users:
         """Print the imported users and any warnings. `port` is the node's [etcd] section."""
         if self.clients:
             click.echo(
-                "\n".join(["Imported these etcd users as clients:", *table_of(self.clients)])
+                "\n".join(["Imported these etcd users as clients:", *client_table(self.clients)])
             )
-        for each in dict.fromkeys(self.left_out):
+        for each in dict.fromkeys(self.skipped):
             say.warning(f"not imported: {each}")
         if self.auth_enabled:
             for each in _advice(port):

@@ -50,8 +50,8 @@ def test_no_key_is_gained_and_each_loss_is_named():
             enumerate([rights.read, rights.write]), KEYS
         ):
             has, had = covers(prefixes, key, b""), etcd_allows(permissions, kind, key)
-            assert has == had or (had and found.left_out), (permissions, key)
-        whole += not found.left_out
+            assert has == had or (had and found.skipped), (permissions, key)
+        whole += not found.skipped
     assert 20 < whole < 180
 
 

@@ -112,7 +112,7 @@ def test_no_lease_of_the_old_cluster_is_left(directory: Path, tmp_path: Path) ->
 def test_two_recoveries_in_one_second_keep_both_old_directories(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftd.offline.offline.stamp", lambda: "20260101T000000Z")
+    monkeypatch.setattr("raftd.offline.offline.timestamp", lambda: "20260101T000000Z")
     for count in (1, 2, 3):
         recover(directory)
         olds = list(directory.glob("before-recover-*"))

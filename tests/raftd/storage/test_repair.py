@@ -9,7 +9,7 @@ from zlib import crc32
 
 import pytest
 
-from raftd.offline.repair import Cut, Irreparable, Plan, SetAside, carry_out, make_plan
+from raftd.offline.repair import Cut, Irreparable, Plan, SetAside, apply_plan, make_plan
 from raftd.offline.stopped import Stopped
 from raftd.raft.persistent import HardState
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, RealFiles, StorageError
@@ -72,7 +72,7 @@ def plan_of(path: Path) -> Plan:
 def repair(path: Path) -> Plan:
     with Stopped(WithoutSync(), path) as stopped:
         plan = make_plan(stopped)
-        carry_out(stopped, plan, path / "aside")
+        apply_plan(stopped, plan, path / "aside")
         assert not make_plan(stopped).steps, "a repaired directory is whole"
     return plan
 
@@ -322,7 +322,7 @@ def test_a_repair_that_was_killed_can_be_repeated(tmp_path: Path, number: int) -
         stopped = Stopped(Mortal(1 << 30), place)
         stopped.files = stopped.directory._files = Mortal(left)
         try:
-            carry_out(stopped, make_plan(stopped), place / "aside")
+            apply_plan(stopped, make_plan(stopped), place / "aside")
             break
         except Killed:
             pass
@@ -332,7 +332,7 @@ def test_a_repair_that_was_killed_can_be_repeated(tmp_path: Path, number: int) -
             plan = make_plan(again)
             assert plan.last_index == planned.last_index
             if plan.steps:
-                carry_out(again, plan, place / "aside2")
+                apply_plan(again, plan, place / "aside2")
         assert loaded(place).last_index == planned.last_index
         left += 1
     assert left >= 2
