@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +11,7 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
 from raftd.client.protocol import NODE
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import replace_file
 
 _PEER_TIMEOUT_MS = 1000
 _EXAMPLES = """
@@ -53,19 +52,8 @@ def metrics(session: CommandSession, file: Path | None) -> None:
         session.printer.raw(text)
         return
     try:
-        _replace(file, text)
+        if file.is_symlink() or (file.exists() and not file.is_file()):
+            raise Failure(f"{file} is not a regular file: specify a regular file, or omit --file")
+        replace_file(str(file), text, 0o644, sync=False)
     except OSError as error:
         raise Failure(f"cannot write {file}: {error.strerror}") from None
-
-
-def _replace(file: Path, text: bytes) -> None:
-    if file.is_symlink() or (file.exists() and not file.is_file()):
-        raise Failure(f"{file} is not a regular file: specify a regular file, or omit --file")
-    descriptor, name = tempfile.mkstemp(prefix=".raftd-", dir=file.parent)
-    try:
-        with os.fdopen(descriptor, "wb") as temporary:
-            temporary.write(text)
-            os.fchmod(descriptor, 0o644)
-        Path(name).replace(file)
-    finally:
-        Path(name).unlink(missing_ok=True)

@@ -1,11 +1,12 @@
-"""Small-file helpers for the agent and the watchdog daemon. An unreadable file reads as empty."""
+"""Small-file helpers that need little memory. An unreadable file reads as empty."""
 
-# ruff: noqa: PTH108, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
+# ruff: noqa: PTH105, PTH108, PTH120, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
 
 from __future__ import annotations
 
 import os
 import re
+import time
 from contextlib import suppress
 
 DRBD_MAJOR = 147
@@ -18,6 +19,32 @@ def overwrite(path: str, data: bytes) -> None:
         os.ftruncate(file, os.write(file, data))
     finally:
         os.close(file)
+
+
+def replace_file(path: str, data: bytes, mode: int, *, sync: bool) -> None:
+    """Replace a file atomically, and with `sync` also durably. Raises OSError."""
+    directory, name = os.path.dirname(path) or ".", path.rpartition("/")[2]
+    new = f"{directory}/.{name[:50]}.new{os.getpid()}-{time.monotonic_ns()}"  # one for each writer
+    try:
+        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fchmod(file.fileno(), mode)
+            if sync:
+                os.fsync(file)
+        os.replace(new, path)
+    finally:
+        remove(new)
+    if sync:
+        sync_directory(directory)
+
+
+def sync_directory(path: str) -> None:
+    directory = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)
 
 
 def remove(path: str) -> None:

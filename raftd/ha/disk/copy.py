@@ -13,7 +13,7 @@
 /run/raftd-disk/NAME.intact     That disk has been attached again: see `View.intact`.
 """
 
-# ruff: noqa: PTH103, PTH105, PTH110, PTH120, PTH123 - writes stall while a handler loads pathlib
+# ruff: noqa: PTH103, PTH110, PTH120, PTH123 - writes stall while a handler loads pathlib
 
 from __future__ import annotations
 
@@ -27,7 +27,13 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import names_in, numbers_in, remove, text_of
+from raftd.ha.base.plain_files import (
+    names_in,
+    numbers_in,
+    remove,
+    replace_file,
+    text_of,
+)
 from raftd.ha.disk.clock import Clock
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disk_rules import View
@@ -165,13 +171,5 @@ def locked(name: str, clock: Clock, wait_s: float = 30.0) -> Iterator[int]:
 
 def write_file(path: str, text: str, mode: int = 0o644) -> None:
     """Replace a file atomically and durably. Raises OSError."""
-    os.makedirs(parent := os.path.dirname(path), exist_ok=True)
-    with open(os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "w") as file:
-        print(text, file=file, flush=True)
-        os.fsync(file)
-    os.replace(f"{path}.new", path)
-    directory = os.open(parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    replace_file(path, os.fsencode(f"{text}\n"), mode, sync=True)

@@ -36,7 +36,7 @@ import fcntl
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.ha.base.margins import Margins
@@ -47,6 +47,8 @@ from raftd.ha.base.plain_files import (
     numbers_in,
     overwrite,
     remove,
+    replace_file,
+    sync_directory,
     text_of,
 )
 from raftd.ha.fence.files import FenceFiles
@@ -174,8 +176,7 @@ class Files(FenceFiles):
 
     def _publish(self, file: str, text: str) -> bool:
         with suppress(OSError):
-            overwrite(new := f"{self._permit}.new", text.encode())
-            os.replace(new, f"{self._run}/{file}")
+            replace_file(f"{self._run}/{file}", text.encode(), 0o600, sync=False)
             return True
         return False
 
@@ -192,9 +193,10 @@ class Files(FenceFiles):
                 remove(self._hold)
             else:
                 self._replace(self._hold, f"{lease}\n", sync=True)
+                self._is_hold_synced = True
         if not self._is_hold_synced:
-            with self._directory() as directory:
-                os.fsync(directory)
+            self._create_directory()
+            sync_directory(self._saved)
             self._is_hold_synced = True
 
     def mark_held(self, *, is_held: bool) -> None:
@@ -365,25 +367,14 @@ class Files(FenceFiles):
                     found.setdefault(each, set()).add(unit)
         return found
 
-    @contextmanager
-    def _directory(self) -> Iterator[int]:
+    def _create_directory(self) -> None:
         if not os.path.isdir(self._saved):
             os.makedirs(self._saved, exist_ok=True)
             os.chmod(self._saved, 0o755)  # noqa: S103 - for `raftctl units show`
-        directory = os.open(self._saved, os.O_RDONLY)
-        try:
-            yield directory
-        finally:
-            os.close(directory)
 
     def _replace(self, path: str, text: str, *, sync: bool) -> None:
-        new = f"{path}.new"
-        with self._directory(), open(new, "w") as file:
-            os.chmod(new, 0o644)
-            print(text, end="", file=file, flush=True)
-            if sync:
-                os.fsync(file)
-        os.replace(new, path)
+        self._create_directory()
+        replace_file(path, text.encode(), 0o644, sync=sync)
 
 
 def _addresses_in(members: Sequence[SetUnit]) -> set[str]:

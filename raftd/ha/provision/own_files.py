@@ -25,7 +25,7 @@ from typing import Any
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.base.plain_files import text_of
+from raftd.ha.base.plain_files import replace_file, sync_directory, text_of
 from raftd.ha.local import files, settings
 
 _LOCK_S = 60.0
@@ -71,23 +71,15 @@ class OwnFiles:
     def write(self, path: Path, body: str) -> None:
         """Replace a file atomically and durably. Only root can read a check's command or query."""
         is_secret = re.search(r"(?m)^(command =|http = .*\?)", body) is not None
-        new = path.with_name(f".{path.name}.new")
+        mode = 0o600 if is_secret else 0o644
         try:
             if not path.parent.is_dir():
                 path.parent.mkdir(parents=True)
                 path.parent.chmod(0o755)
-            new.unlink(missing_ok=True)
-            with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-                file.write(self._signed(body).encode())
-                file.flush()
-                os.fchmod(file.fileno(), 0o600 if is_secret else 0o644)
-                os.fsync(file)
-            new.replace(path)
+                sync_directory(str(path.parent.parent))
+            replace_file(str(path), self._signed(body).encode(), mode, sync=True)
         except OSError as error:
             raise Failure(f"cannot write {path}: {error.strerror}") from None
-        finally:
-            with suppress(OSError):
-                new.unlink()
 
     def delete(self, path: Path) -> None:
         try:
