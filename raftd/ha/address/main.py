@@ -47,7 +47,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         match argv:
             case ["keep", name]:
-                _keep(name, lambda text: write(_WARNING + text))
+                _keep(name, lambda text: write(_WARNING + text), log.debug)
             case ["remove", name]:
                 withdraw(name)
             case _:
@@ -64,12 +64,17 @@ def main(argv: Sequence[str]) -> int:
     return OK
 
 
-def _keep(name: str, warn: Callable[[str], None]) -> None:
+def _keep(name: str, warn: Callable[[str], None], debug: Callable[[str, str], None]) -> None:
     """Maintain the address until the process is stopped. Raises AddressError."""
     wanted = parse(name)
     kernel, changes, neighbours = Kernel(), Changes(), Neighbours(wanted.ip)
     maintainer = AddressMaintainer(
-        lambda: choose(wanted, kernel), kernel, neighbours, warn, lambda: deadline(name) - _now()
+        lambda: choose(wanted, kernel),
+        kernel,
+        neighbours,
+        warn,
+        lambda: deadline(name) - _now(),
+        debug,
     )
     if warning := lock_memory():
         warn(warning)
@@ -82,6 +87,7 @@ def _keep(name: str, warn: Callable[[str], None]) -> None:
     finally:  # no signal can interrupt this block
         Kernel().remove(*maintainer.place)  # a new socket: a signal can interrupt a request
         withdraw(name)  # a killed process may have left the address elsewhere
+        debug(f"removed {wanted.ip}: the process is exiting", "")
 
 
 def _run(

@@ -53,6 +53,7 @@ class AddressMaintainer:
         neighbours: Neighbours,
         warn: Callable[[str], None],
         time_left: Callable[[], float],
+        debug: Callable[[str, str], None] = lambda *_: None,
     ) -> None:
         self._choose = choose
         self.place = choose()
@@ -60,7 +61,7 @@ class AddressMaintainer:
         self._is_attached = False
         self._kernel = kernel
         self._neighbours = neighbours
-        self._warn = warn
+        self._warn, self._debug = warn, debug
         self._time_left = time_left
         self._due = 0.0
         """When the address next needs attention, apart from its deadline."""
@@ -90,6 +91,9 @@ class AddressMaintainer:
             self._renew(now, left_s)
             left_s = self._time_left()
         if left_s > 0:
+            where = f"is on {self.link.name}" if self.link else "waits for its interface to come up"
+            why = "the agent confirms the lock" if left_s < math.inf else "no deadline applies"
+            self._debug(f"{self._ip} {where}, and {why}", "state")
             return min(self._due, now + min(left_s, POLL_S))
         if not self._is_withdrawn:
             self._kernel.remove(*self.place)
@@ -191,6 +195,7 @@ class AddressMaintainer:
         try:
             if self._time_left() > 0:
                 self._neighbours.announce(link)
+                self._debug(f"announced {self._ip} on {link.name}, and probed for conflicts", "")
         except OSError as error:
             self._warn(f"cannot announce {self._ip} on {link.name}: {error.strerror}")
         self._next_announcement = now + GAPS_S[self._gap]

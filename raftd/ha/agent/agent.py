@@ -6,6 +6,7 @@ import math
 from contextlib import suppress
 
 from raftd.errors import CallFailed
+from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.ha.agent.queue import Queue, QueuePlace
@@ -48,7 +49,9 @@ class Agent:
         self.tenure = Tenure(settings, queue, host, files)
         self.runner = Runner(self.name, host, files, fences=settings.margins.fences)
         self._stopper = Stopper(self.runner, host)
-        self.queries = SharedQueries(queue, host, files)
+        self._calls = CallLog(host)
+        queue.observe_calls(self._calls.record)
+        self._queries = SharedQueries(queue, host, files)
         self.maintenance_mode = MaintenanceMode(queue, self.tenure)
         self.eligibility = Eligibility()
         self.crash_limit = settings.crashes
@@ -101,8 +104,9 @@ class Agent:
         check = self.standby_check
         return check is not None and not check.settings.required and bool(check.obstacle)
 
-    def transition(self, event: Event) -> None:
-        self.state = after(self.state, event)
+    def transition(self, event: Event, reason: str) -> None:
+        old, self.state = self.state, after(self.state, event)
+        self.host.debug(f"{old.name} -> {self.state.name} on {event.name}: {reason or event.value}")
 
     def set_eligibility(self, eligibility: Eligibility) -> None:
         self.eligibility = eligibility
@@ -112,6 +116,7 @@ class Agent:
 
     def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
+        self.host.debug(f"state {self.state.name}, status in the queue: {queue_status}", "status")
         if (place := self.tenure.place) is not None and place.state != queue_status:
             with suppress(CallFailed):
                 self.queue.publish_status(place, queue_status)
@@ -157,6 +162,10 @@ class Agent:
         if not self.tenure.must_stop:
             self.notifications.poll()
 
+    def poll_requests(self, place: QueuePlace) -> bool:
+        """Call `SharedQueries.poll_requests`. Only this agent's own calls can show a recovery."""
+        return self._queries.poll_requests(place, force=self._calls.is_failing)
+
     def poll_hold(self, place: QueuePlace) -> None:
         try:
             self.maintenance_mode.advance(place, self.runner.other_locks)
@@ -170,7 +179,7 @@ class Agent:
         set is also compared with systemd's list of units."""
         if self.state is not State.STARTING and self.host.now() >= self._list_at:
             self._list_at = self.host.now() + POLL_S / 2
-            force |= self.queries.poll_units([each.name for each in self.runner.members], wait)
+            force |= self._queries.poll_units([each.name for each in self.runner.members], wait)
         return self.runner.watch(wait, force=force)
 
     def sleep_until(self, until: float) -> None:

@@ -50,6 +50,8 @@ class Clearance:
             awaits_check=Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort,
             backs_off=agent.eligibility.is_backing_off(self._host.now()),
         )
+        verdict = "may start" if decision is Start.ALLOWED else "not starting"
+        self._host.debug(f"{verdict} the set: {decision.value}", "decision")
         match decision:
             case Start.ALLOWED:
                 return True

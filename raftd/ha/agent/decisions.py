@@ -54,6 +54,16 @@ class Placement(NamedTuple):
     order: Sequence[str]
     """The preferred nodes and the last holder. It is empty once the set has started."""
 
+    def __str__(self) -> str:
+        facts = {
+            "queue": [f"{each.node} [{each.state}]" for each in self.candidates],
+            "move request": [self.request.value.decode(errors="replace")] if self.request else [],
+            "drained": sorted(self.drained),
+            "preferred or last holder": self.order,
+        }
+        known = [f"{name}: {', '.join(values)}" for name, values in facts.items() if values]
+        return "; ".join(known) or "it has the lock, and no move or drain is requested"
+
     def successor(self, lease: int, status: str, *, is_last_resort: bool) -> Successor | None:
         """Return who should take over from the holder with this lease and status, or None.
 

@@ -89,13 +89,13 @@ class Election:
                 State.ENDING: self._end,
             }[agent.state]
             try:
-                event = work()
+                event, reason = work(), ""
             except Interrupt as interrupt:
-                self._interrupt, event = interrupt, interrupt.event
+                self._interrupt, event, reason = interrupt, interrupt.event, str(interrupt)
                 self._holder.close()
             except Failure as failure:
-                self._refusal, event = failure, Event.REFUSED
-            agent.transition(event)
+                self._refusal, event, reason = failure, Event.REFUSED, ""
+            agent.transition(event, reason)
 
     @property
     def _place(self) -> QueuePlace:
@@ -201,11 +201,7 @@ class Election:
                 raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
             if self._host.must_exit:
                 raise Interrupt(Event.TERMINATED, "leaving the queue: the agent is stopping")
-            if (
-                not tenure.has_lock
-                and place.waiting is not None
-                and agent.queries.poll_requests(place)
-            ):
+            if not tenure.has_lock and place.waiting is not None and agent.poll_requests(place):
                 agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
@@ -235,6 +231,7 @@ class Election:
         agent.poll_commands()
         agent.publish_status(agent.queue_status)
         if is_standby:
+            self._host.debug(f"not taking the set: {place.waiting} ahead in the queue", "decision")
             agent.report()
             failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()

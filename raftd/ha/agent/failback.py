@@ -53,4 +53,5 @@ class Failback:
             # An administrator may just have moved the set, which suspends failback.
             same = Compare(preferred, value=preferences.encode(preference))
             only_if = [Compare(move_request, absent=True), same]
+            self._host.debug("requesting failback: this host is preferred and eligible")
             queue.write(Put(move_request, node, lease=place.lease), only_if=only_if)

@@ -248,7 +248,7 @@ class HolderStates:
             agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
-        if not is_healthy or self._failure or agent.queries.poll_requests(place):
+        if not is_healthy or self._failure or agent.poll_requests(place):
             self._handle_requests(queue_status, is_healthy=is_healthy)
         self._host.turns.release(MOVE)
 
@@ -277,6 +277,7 @@ class HolderStates:
             excluded = self._queue.drained() if event is Event.CRASHED else ()
             if has_standby(queue, Status.WAITS, excluded):
                 raise Interrupt(event, f"{self._name} {failure}", failure)
+            self._host.debug(f"keeping the set without an eligible standby: {failure}", "failure")
 
     def _poll_fence(self) -> None:
         if self._tenure.arm() and self._files.watchdog_daemon_is_stopping():
@@ -288,6 +289,8 @@ class HolderStates:
         agent, place = self._agent, self._place
         found = self._queue.placement(place, uses_preferences=self._uses_preferences)
         successor = found.successor(place.lease, place.state, is_last_resort=agent.is_last_resort)
+        best = successor.node if successor else "this host"
+        self._host.debug(f"{best} ranks first ({found})", "rank")
         if successor is None:
             if found.request is not None:  # the request is fulfilled, or cannot be fulfilled
                 self._uses_preferences = False
@@ -299,9 +302,11 @@ class HolderStates:
         if is_by_check and self._queue.node not in self._queue.drained():
             self._health.stop_if_hung()
             if flapping.must_wait(agent, successor.node):
+                self._host.debug("keeping the set for now: it is flapping", "decision")
                 return
             self.is_flap = agent.is_running
         if is_paced and not self._host.turns.take(MOVE):
+            self._host.debug("keeping the set until another set has left this host", "decision")
             self._awaits_turn = True
             return
         if not self._tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:

@@ -75,6 +75,7 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
 def _reexecute(host: Host) -> None:
     """Replace this process. If that fails, the process exits, and systemd starts a new agent."""
     words = sys.orig_argv if sys.argv[0].endswith(".py") else sys.argv
+    host.join_threads()  # the log may have received a last line
     host.turns.keep_across_exec()
     try:
         os.execvp(words[0], words)  # noqa: S606

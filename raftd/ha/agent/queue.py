@@ -7,9 +7,10 @@ acquires the lock, its node has already applied everything that was written befo
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from binascii import a2b_base64
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
@@ -19,7 +20,7 @@ from raftd.client.leases import MIN_TTL_S
 from raftd.client.pool import Network, Pool
 from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Item, Put, Txn
-from raftd.errors import Invalid, NoQuorum
+from raftd.errors import CallFailed, Invalid, NoQuorum
 from raftd.ha.agent.decisions import Placement
 from raftd.ha.agent.lock import Lock
 from raftd.ha.base.margins import Margins
@@ -128,6 +129,10 @@ class Queue:
         self.node = ""
         """The name of this host's node, once `own` has found it."""
         self.limit_calls(lambda: TIMEOUT_S, None)
+        self.observe_calls(lambda *_: None)
+
+    def observe_calls(self, record: Callable[[str, bool, CallFailed | None], None]) -> None:
+        self._record_call = record
 
     def limit_calls(self, timeout_s: Callable[[], float], meanwhile: Meanwhile | None) -> None:
         """Get each call's timeout from `timeout_s`, and run `meanwhile` during a slow call."""
@@ -170,7 +175,8 @@ class Queue:
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
         request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
-        lock = run(Lock.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s))
+        opening = Lock.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s)
+        lock = self._run("Session", opening, needs_quorum=True)
         return QueuePlace(lock, state if lease is None else "")
 
     def extend(self, place: QueuePlace) -> None:
@@ -216,7 +222,24 @@ class Queue:
         self._do(calls.revoke(lease))
 
     def _do(self, call: Call[T]) -> T:
-        return run(self._pool.do(call, self._timeout_s(), self._meanwhile))
+        key = a2b_base64(call.parameters.get("key") or call.parameters.get("prefix") or "")
+        name = f"{call.method.rpartition('.')[2]} {key.decode(errors='replace')}".strip()
+        is_local = call.parameters.get("stale") or isinstance(call, _QuickCall)
+        request = self._pool.do(call, self._timeout_s(), self._meanwhile)
+        return self._run(name, request, needs_quorum=not is_local)
+
+    def _run(self, name: str, call: Coroutine[Any, Any, T], *, needs_quorum: bool) -> T:
+        try:
+            result = run(call)
+        except CallFailed as error:
+            self._record_call(name, needs_quorum, error)
+            raise
+        self._record_call(name, needs_quorum, None)
+        return result
+
+    def _not_queued(self, message: str) -> NoQuorum:
+        self._record_call("Locks", False, error := NoQuorum(message))
+        return error
 
     # ---- the lock of the elected unit
 
@@ -225,7 +248,7 @@ class Queue:
             if each.lease == place.lease:
                 self.node = each.node
                 return each
-        raise NoQuorum("this host is not in the queue yet")
+        raise self._not_queued("this host is not in the queue yet")
 
     def publish_status(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
@@ -273,7 +296,7 @@ class Queue:
                 return ahead
             state = f"{Status.PART}{self.unit}"
             self.write(*(Put(place_of(unit, lease), state, lease=lease) for unit in units))
-        raise NoQuorum("this host is not in all queues yet")
+        raise self._not_queued("this host is not in all queues yet")
 
     def unclaim(self, lease: int, units: Sequence[str]) -> None:
         self.write(*(Delete(place_of(unit, lease)) for unit in units))

@@ -35,12 +35,12 @@ class SharedQueries:
         self._states: list[str] = []
         """Each unit's line in systemd's list of units, as of the last `poll_units`."""
 
-    def poll_requests(self, place: QueuePlace) -> bool:
+    def poll_requests(self, place: QueuePlace, *, force: bool = False) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
-        queue = self._queue
+        queue, age_s = self._queue, 0 if force else REQUESTS_S
         try:
             node = queue.node or queue.own(place).node
-            keys = self._shared(f"{node}.requests", REQUESTS_S, self._requests).splitlines()
+            keys = self._shared(f"{node}.requests", age_s, self._requests).splitlines()
         except CallFailed:
             return True
         mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{node}")

@@ -54,39 +54,27 @@ class State(Enum):
 
 
 class Event(Enum):
-    """The reason why a state ends."""
+    """Why a state ends. The debug log shows the value unless an `Interrupt` has a message."""
 
-    ADMITTED = auto()
-    REFUSED = auto()
-    """The set or its settings are not safe."""
-    JOINED = auto()
-    INTRUDED = auto()
-    """The set is running here without a confirmed lock."""
-    GRANTED = auto()
-    CLEARED = auto()
-    """The host is eligible and has all locks, and the start guard is open."""
-    UP = auto()
-    """All units are running, and the health check has passed."""
-    DOWN = auto()
-    """A unit of the running set is restarting. This is not a failure yet."""
-    FAILED = auto()
-    HUNG = auto()
-    """The health check has failed."""
-    CRASHED = auto()
-    """The set is in a crash loop, and another host can run it."""
-    YIELDED = auto()
-    """Another host should run the set, or this one must queue again."""
-    DISPLACED = auto()
-    """Another host has the lock of a unit that runs here."""
-    LOST = auto()
-    """The lease has expired or was revoked, may expire soon, or must be replaced."""
-    HOLD_SAVED = auto()
-    HOLD_ENDED = auto()
-    TERMINATED = auto()
-    """systemd stops the agent."""
-    STOPPED = auto()
-    RELOADED = auto()
-    """The process replaces itself, and leaves the set and the lease to its successor."""
+    ADMITTED = "the agent has accepted the set"
+    REFUSED = "the set or its settings are not safe"
+    JOINED = "this host is in the queue for the lock"
+    INTRUDED = "the set is running here without a confirmed lock"
+    GRANTED = "this host has the lock"
+    CLEARED = "this host is eligible and has all locks, and the start guard is open"
+    UP = "all units are running, and no required health check is pending"
+    DOWN = "a unit is restarting, which is not a failure yet"
+    FAILED = "a unit has failed or stopped"
+    HUNG = "the health check has failed"
+    CRASHED = "the set is in a crash loop, and another host can run it"
+    YIELDED = "another host should run the set, or this host must queue again"
+    DISPLACED = "another host has the lock of a unit that runs here"
+    LOST = "the lease has expired or was revoked, may expire soon, or must be replaced"
+    HOLD_SAVED = "the set is in maintenance mode"
+    HOLD_ENDED = "maintenance mode has ended"
+    TERMINATED = "systemd is stopping the agent"
+    STOPPED = "nothing is left to stop"
+    RELOADED = "the process replaces itself, and leaves the set and the lease to its successor"
 
 
 _QUEUED = {

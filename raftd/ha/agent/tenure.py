@@ -84,10 +84,13 @@ class Tenure:
         return self.position.enforcer is Enforcer.WATCHDOG
 
     def _apply(self, change: Change) -> None:
-        was_fenced = self.is_fenced
+        old, was_fenced = self.position, self.is_fenced
         self.position = after(self.position, change)
         if was_fenced and not self.is_fenced:
             self._save_fence(None)
+        if self.position != old:
+            claim, run, enforcer = (each.name for each in self.position)
+            self._host.debug(f"lease {claim}, set {run}, enforcer {enforcer} on {change.name}")
 
     # ---- the lease
 

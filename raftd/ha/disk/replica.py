@@ -43,6 +43,7 @@ CHECK_S = 30.0
 """How often DRBD's options and the user ids are checked."""
 TTL_S = 20.0
 """The TTL of the lease for this host's report."""
+_RELIST = "read or update the list of current copies"
 _NEEDED_LATER = ("ctypes", "subprocess", "unicodedata")
 """Shared code imports these modules on demand, but an upgrade of Debian may remove them first."""
 
@@ -87,14 +88,17 @@ class Replica:
     def step(self) -> None:
         copy = self._copy = find(self._copy.name) or self._copy
         listing, was_primary = None, copy.read_view().primary
-        with self._trying("read or update the list of current copies"):
+        with self._trying(_RELIST):
             record = self._store.decide(copy, rules.relist)[1]
             self._disk = Disk(record, {}, self._store.cluster)
             listing = self._disk.listing(copy.node)
+            if self._errors.pop(_RELIST, ""):
+                self._host.log("<5>calls to the node work again")
         view, is_stalled = copy.read_view(), False
         with self._trying("watch the backing device"):
             is_stalled = self._monitor.poll_device(copy, view)
             self._monitor.guard_resync(copy, view)
+        self._host.debug(f"DRBD: {view}; store: {listing}; device hangs: {is_stalled}", "state")
         with self._trying("change DRBD's state"):
             # A list from before a promotion must not stop the new primary. On a device that hangs,
             # a repair would block this daemon, and a forced detach could crash the kernel.
@@ -118,11 +122,13 @@ class Replica:
 
     @contextmanager
     def _trying(self, what: str) -> Iterator[None]:
-        """Log a failure, but the same one at most once a minute."""
+        """Log a failure, but the same one at most once a minute, or once in all for _RELIST."""
         try:
             yield
         except (Failure, OSError) as error:
-            if self._take_turn(what, 60) or self._errors.get(what) != str(error):
+            if what == _RELIST and self._errors.get(what) == str(error):
+                self._host.debug(f"cannot {what}: {error}")
+            elif self._take_turn(what, 60) or self._errors.get(what) != str(error):
                 self._host.log(f"<4>cannot {what}: {error}")
             self._errors[what] = str(error)
 
@@ -141,6 +147,7 @@ class Replica:
             copy.unmark("diverged", "abandoned", "intact")
         must_stop = now >= self._frozen_at + GRACE_S and self._must_stop()
         repair = rules.repair(listing, view, must_stop=must_stop)
+        self._host.debug(f"repair for this state: {repair.name if repair else 'none'}", "repair")
         if repair is Repair.ABANDON:
             self._host.log("<3>I/O is frozen and cannot continue: killing the users of the disk")
             release.abandon(copy, self._kill_sets)

@@ -128,6 +128,9 @@ class Check:
             self._count_failure(f"status {running.status}", output)
         else:
             self._count_failure(cut(clean(output.rpartition("\n")[2]), 100, "..."), "")
+        count = f"{self.state.failures} of {self.settings.failures} failures"
+        result = "passed" if self.state.successes else f"failed ({self.state.problem}): {count}"
+        self._host.debug(f"health probe took {now - self._probe_began:.2f} s and {result}")
         self._save()
 
     def _count_success(self) -> None:

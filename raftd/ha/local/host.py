@@ -122,6 +122,9 @@ class Host:
     def log(self, line: str) -> None:
         self._log.write(line)
 
+    def debug(self, line: str, topic: str = "") -> None:
+        self._log.debug(line, topic)
+
     def start_systemctl(self, *words: str) -> Command:
         """Start systemctl with these arguments, without waiting for it."""
         return SystemctlCommand(words, self._log_systemctl)

@@ -158,8 +158,27 @@ def test_a_promotion_fails_if_the_record_has_changed_meanwhile(host, change):
     assert main(["promote", "shop"]) == (1 if change else 0)
 
 
+def test_the_replica_daemon_logs_an_outage_once_and_its_state_at_the_debug_level(host):
+    host.arrange(IN_SYNC)
+    lines, topics = [], {}
+    system = SimpleNamespace(
+        log=lines.append,
+        debug=lambda line, topic="": topics.update({topic: line}),
+        report_status=print,
+    )
+    replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
+    for host.has_quorum in (True, False, False, True, True):
+        replica.step()
+        host.sleep(100)
+    assert lines == [
+        "<4>cannot read or update the list of current copies: there is no quorum",
+        "<5>calls to the node work again",
+    ]
+    assert str(IN_SYNC) in topics["state"]
+
+
 def run_replica(host, seconds):
-    system = SimpleNamespace(log=print, report_status=print)
+    system = SimpleNamespace(log=print, debug=print, report_status=print)
     replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
     for _ in range(seconds):
         replica.step()

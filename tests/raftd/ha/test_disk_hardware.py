@@ -24,7 +24,7 @@ REATTACHED = rules.View(rules.STANDALONE, False, rules.UP_TO_DATE, rules.OUTDATE
 
 def daemon_of(host):
     """Return a function that runs a new daemon for some steps, and returns its report."""
-    system = SimpleNamespace(log=print, report_status=lambda _: None)
+    system = SimpleNamespace(log=print, debug=print, report_status=lambda _: None)
     replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
 
     def run(steps=1, seconds=1):

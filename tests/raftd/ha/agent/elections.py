@@ -273,6 +273,7 @@ class Machine:
         self.active_at = 0.0
         self.has_leftovers = self.disk_hangs = False
         self.said: list[str] = []
+        self.debug_log = None
         self.host: FakeHost | None = None
         self.state = "inactive"
         self.needs_address = self.has_address = False

@@ -162,6 +162,10 @@ class FakeHost(Host):
     def log(self, line):
         self._machine.said.append(line)
 
+    def debug(self, line, topic=""):
+        if self._machine.debug_log is not None:
+            self._machine.debug_log.debug(line, topic)
+
     def raise_priority(self):
         pass
 

@@ -50,4 +50,4 @@ def test_a_failed_write_leaves_only_the_old_file(tmp_path, monkeypatch, call):
     monkeypatch.setattr(os, call, fail)
     with pytest.raises(OSError, match="the disk has failed"):
         replace_file(str(path), b"new", 0o644, sync=True)
-    assert [each.read_text() for each in tmp_path.iterdir()] == ["old"]
+    assert [each.read_text() for each in tmp_path.iterdir() if each.is_file()] == ["old"]

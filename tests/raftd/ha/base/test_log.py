@@ -1,0 +1,73 @@
+"""What switches debug logging on, and what a blocked log drops."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftd.ha.base import log
+from raftd.journal.levels import LEVELS
+
+
+class RecordingLog(log.Log):
+    """Writes to `lines` without a thread."""
+
+    def __init__(self):
+        super().__init__(-1)
+        self.lines, self.is_blocked = [], False
+
+    def submit(self, work):
+        self._backlog.append(work)
+        while self._backlog and not self.is_blocked:
+            self._backlog.pop(0)()
+
+    def _write(self, data):
+        self.lines += data.decode().splitlines()
+
+
+@pytest.fixture
+def flag(tmp_path, monkeypatch):
+    monkeypatch.setattr(log, "DEBUG_FLAG", str(tmp_path / "debug"))
+    return tmp_path / "debug"
+
+
+def test_the_flag_file_applies_immediately_and_a_topic_logs_only_changes(flag):
+    journal = RecordingLog()
+    for _ in range(2):
+        journal.debug("b\n<0>c", "topic")
+        flag.touch()
+        for line in ("b\n<0>c", "a", "a", "b\n<0>c"):
+            journal.debug(line, "topic")
+        flag.unlink()
+    assert journal.lines == [r"<7>b\x0a<0>c", "<7>a", r"<7>b\x0a<0>c"] * 2
+
+
+@pytest.mark.parametrize(
+    "spec, priorities",
+    [
+        *((name, "77" * (level <= LEVELS["debug"])) for name, level in LEVELS.items()),
+        ("", ""),
+        ("raft=info, DEBUG", "77"),
+        ("info,raft=debug", ""),
+        *((each, "4") for each in ("loud", "agent=debug", "debug,info", "\udcff", ",")),
+    ],
+)
+def test_the_variable_sets_the_level_or_causes_one_warning(flag, monkeypatch, spec, priorities):
+    monkeypatch.setenv("RAFTD_LOG", spec)
+    journal = RecordingLog()
+    journal.debug("a")
+    journal.debug("a")
+    assert "".join(line[1] for line in journal.lines) == priorities
+
+
+def test_a_blocked_log_drops_debug_lines_first(flag):
+    flag.touch()
+    journal = RecordingLog()
+    journal.is_blocked = True
+    for _ in range(99):
+        for _ in range(300):
+            journal.debug("detail")
+        journal.write("important")
+    journal.is_blocked = False
+    journal.write("important")
+    assert (journal.lines.count("important"), journal.lines.count("<7>detail")) == (100, 100)
+    assert "<4>dropped 200 messages: the log was blocked" in journal.lines
