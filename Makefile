@@ -16,13 +16,14 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
+.PHONY: help demo test test-short test-long test-mutations test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
 	@echo 'make demo    three nodes on this machine: write, read, kill the leader, look again'
-	@echo 'make test    all checks, the deterministic tests, and a few smoke tests'
+	@echo 'make test    all checks, the deterministic tests, and a few smoke tests; up to 3 minutes'
 	@echo 'make test-long   the tests in real time, and more seeds; test-all: both'
+	@echo 'make test-mutations   breaks each safety rule, and expects its short test to fail; ONLY=agent/'
 	@echo 'make test-stalls   TARGET=test or TESTS=FILES, while their processes are frozen now and then;'
 	@echo '             SEED=, EVERY=15'
 	@echo 'make test-upgrade   real nodes and programs of the earlier releases, taken from git'
@@ -44,7 +45,7 @@ help:
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
-	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.4.0)'
+	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.5.0)'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
 	@echo 'make test-disks   replicated disks with DRBD in QEMU (as root); SUITE=trixie, ONLY=, FAULTS=,'
 	@echo '             SEED=, MINUTES='
@@ -60,7 +61,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # More workers than cores would make the tests with real processes stall each other.
 WORKERS ?= $(shell nproc)
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadgroup
-SHORT := smoke or not (system or long)
+SHORT := safety or smoke or not (system or long)
 # The tests on booted hosts have targets of their own.
 UNBOOTED := --ignore tests/hosts/package --ignore tests/hosts/fence
 
@@ -80,6 +81,9 @@ test-short: $(VENV)/dev.stamp
 # MARKED=system selects the real-time tests, and MARKED='not system' selects the others.
 test-long: $(VENV)/dev.stamp
 	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))$(if $(MARKED), and ($(MARKED)))'
+
+test-mutations: $(VENV)/dev.stamp
+	$(BIN)/python -m tests.safety $(call option,ONLY,only)
 
 # Freezes all processes of another target, or of the tests that TESTS names, now and then.
 TARGET ?= test

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 
 from raftd.scheduler.scheduler import Scheduler
 
-pytest_plugins = ["tests.support.selection", "tests.support.stalls.retries"]
+pytest_plugins = ["tests.safety.marker", "tests.support.selection", "tests.support.stalls.retries"]
 
 # Hypothesis uses the same examples in each run, with no deadline. `make test-explore` tries others.
 settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])

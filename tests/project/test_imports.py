@@ -1,4 +1,4 @@
-"""Rules for imports that the contracts in pyproject.toml cannot express."""
+"""Rules for modules that the contracts in pyproject.toml cannot express."""
 
 import ast
 from graphlib import TopologicalSorter
@@ -19,3 +19,11 @@ def test_importing_a_package_loads_none_of_its_modules():
     for folder in ("raftctl", "raftd/api", "raftd/ha"):
         for file in (REPOSITORY / folder).rglob("__init__.py"):
             assert [type(each) for each in ast.parse(file.read_text()).body] == [ast.Expr], file
+
+
+def test_the_raft_algorithm_is_synchronous():
+    """It cannot take a lock either, because a contract forbids the modules that have locks."""
+    files = list((REPOSITORY / "raftd/raft").rglob("*.py"))
+    assert files
+    for file in files:
+        assert ast.AsyncFunctionDef not in map(type, ast.walk(ast.parse(file.read_text()))), file

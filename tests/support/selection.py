@@ -1,7 +1,7 @@
 """A pytest plugin that keeps `make test` independent of the speed of the machine.
 
-`make test` runs the tests without a marker, and those marked `smoke`. `make test-long` runs the
-others:
+`make test` runs the tests without a marker, and those marked `smoke` or `safety` (see
+tests/safety). `make test-long` runs the others:
 
     system   uses real processes, sockets or time
     long     is deterministic, but takes much CPU time (many seeds or examples)
@@ -39,7 +39,7 @@ SYSTEM_DIRECTORIES = (
 )
 SYSTEM_FIXTURES = {"daemon", "live_path"}
 """Servers that run in a thread."""
-TOOLS = {"git", "groff", "make", "openssl", "tar"}
+TOOLS = {"git", "groff", "make", "openssl", "raftd-elect-generator", "tar"}
 """Programs whose result does not depend on how long they take."""
 LONG_TIMEOUT_S = 1200
 """For tests that are marked `long` or `system`. pyproject.toml has the limit of the others."""

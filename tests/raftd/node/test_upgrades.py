@@ -142,3 +142,16 @@ def test_invalid_commands_have_a_fixed_result() -> None:
         }
     connection.close()
     assert len(results) == 1
+
+
+async def test_an_upgraded_leader_appends_no_command_that_its_followers_lack(tmp_path):
+    async with running(tmp_path) as cluster:
+        old = await cluster.leader()
+        follower, _ = await cluster.followers()
+        await upgrade(cluster, follower.name)
+        await trio.sleep(1)
+        await old.node.transfer_leadership(follower.name, timeout=5)
+        await trio.sleep(5)
+        before = old.node.core.state.log.last_index
+        await refuses(cluster[follower.name])
+        assert (old.node.core.state.log.last_index, old.node.feature_level) == (before, CURRENT)

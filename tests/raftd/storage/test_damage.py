@@ -355,3 +355,11 @@ def test_metadata_of_another_snapshot_is_refused() -> None:
     names = DATA / "snapshots"
     files.rename(names / f"{4:016d}-1.meta", names / f"{5:016d}-1.meta")
     assert "describes another" in str(outcome(lambda: open_disk(files.killed())))
+
+
+def test_a_corrupt_last_frame_is_not_mistaken_for_an_incomplete_write(killed: Specimen) -> None:
+    content = bytearray(killed.content(killed.last))
+    *_, start, end = frame_ends(bytes(content))
+    content[(start + end) // 2] ^= 1
+    with killed.spoiled(killed.last, content), pytest.raises(DirectoryDamaged):
+        killed.recover()

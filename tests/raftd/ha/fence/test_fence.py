@@ -57,6 +57,14 @@ def test_a_new_keeper_does_not_even_open_the_device_while_a_set_is_late(top, fif
     assert (feeder.turn(must_end=True), fifo.read()) == (False, b".V")
 
 
+def test_an_unreadable_deadline_stops_the_feeding(top, fifo):
+    feeder = WatchdogFeeder(Device("dog", str(top)), WatchdogFiles(str(top)), lambda: 100)
+    (top / "run/raftd-elect/app.service.fence").write_text("corrupt")
+    with pytest.raises(ValueError, match="corrupt"):
+        feeder.turn(must_end=False)
+    assert not fifo.read()
+
+
 @pytest.mark.parametrize("nowayout, words", [("1", "never be disarmed"), ("", "is not in /sys")])
 def test_an_unfit_device_is_refused_before_it_is_opened(top, nowayout, words):
     (top / "dev/dog").symlink_to(os.devnull)

@@ -1,0 +1,34 @@
+"""The systemd generator and `Files` together form the start guard."""
+
+import re
+import subprocess
+from pathlib import Path
+
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.files import Files, SavedLease
+from tests.support.paths import REPOSITORY
+
+UNITS = ("app.service", "data.mount")
+
+
+def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
+    for directory in ("run/raftd-elect", "etc/raftd/elected"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "run/raftd-elect/app.service.agent").touch()
+    (tmp_path / "etc/raftd/elected/app.service.set").write_text("\n".join(UNITS) + "\n")
+    generator = tmp_path / "raftd-elect-generator"
+    source = (REPOSITORY / "packaging" / generator.name).read_text()
+    generator.write_text(re.sub(r"/(etc|run)/", r"\1/", source))
+    # The temporary directory may be mounted with noexec.
+    arguments = [generator.name, generator, "units"]
+    subprocess.run(arguments, executable="/bin/sh", cwd=tmp_path, check=True)
+
+    def can_start(unit):
+        drop_ins = "".join(map(Path.read_text, tmp_path.glob(f"units/{unit}.d/*.conf")))
+        conditions = re.findall(r"(?m)^ConditionFileNotEmpty=(.+)", drop_ins)
+        return all((tmp_path / each).read_bytes() for each in conditions)
+
+    files = Files(UNITS[0], str(tmp_path))
+    for permits in (True, False):
+        files.save_lease(SavedLease(7, 99.5, Margins()), permits=permits)
+        assert [can_start(unit) for unit in UNITS] == [permits, permits]
