@@ -262,7 +262,7 @@ def test_nothing_is_added_or_announced_after_a_stall_beyond_the_deadline(call: s
     assert host.announced == ([0] if call == "renew" else [])
 
 
-def test_an_idle_keeper_only_reads_the_deadline(host: Host) -> None:
+def test_an_idle_maintainer_only_reads_the_deadline(host: Host) -> None:
     host.run(51)
     host.deadline, host.stalls_in = host.now + 100, "link"
     host.run(18)

@@ -97,7 +97,7 @@ def test_a_stopped_service_gives_the_lock_back_after_the_unit_has_stopped(world:
     assert world["node1"].process.has_ended
 
 
-def test_a_host_that_is_cut_off_stops_the_unit_in_time(world: World) -> None:
+def test_a_partitioned_host_stops_the_unit_in_time(world: World) -> None:
     world["node1"].cut()
     world.run(6)
     assert world.running() == ["node1"], "a short fault does no harm"
@@ -149,7 +149,7 @@ def test_an_address_leaves_with_its_unit_even_if_systemd_has_not_answered_before
     assert world.running() == ["node2"]
 
 
-def test_if_raftctl_is_killed_the_unit_goes_on_and_is_guarded_again(world: World) -> None:
+def test_if_the_agent_is_killed_the_unit_keeps_running_and_is_guarded_again(world: World) -> None:
     lease = world.queue()[0].lease
     world["node1"].kill_elect()
     world.run(130)
@@ -160,7 +160,7 @@ def test_if_raftctl_is_killed_the_unit_goes_on_and_is_guarded_again(world: World
     assert world.running() == ["node2"]
 
 
-def test_a_killed_raftctl_that_cannot_resume_stops_the_unit_in_time(world: World) -> None:
+def test_a_killed_agent_that_cannot_resume_stops_the_unit_in_time(world: World) -> None:
     world["node1"].cut()
     world.run(3)
     world["node1"].kill_elect()
@@ -168,7 +168,7 @@ def test_a_killed_raftctl_that_cannot_resume_stops_the_unit_in_time(world: World
     assert world.running() == ["node2"]
 
 
-def test_a_unit_keeps_the_lock_until_it_has_stopped_although_raftctl_is_killed(
+def test_a_unit_keeps_the_lock_until_it_has_stopped_although_the_agent_is_killed(
     world: World,
 ) -> None:
     world["node1"].stop_s = 40
@@ -220,7 +220,7 @@ def test_a_unit_that_runs_already_goes_on_if_no_other_host_has_the_lock(make_wor
     assert (world.running(), world["node1"].starts) == (["node1"], 1)
 
 
-def test_a_unit_that_is_started_by_hand_is_stopped_if_another_host_has_the_lock(
+def test_a_manually_started_unit_is_stopped_if_another_host_has_the_lock(
     world: World,
 ) -> None:
     world.most = 2
@@ -230,7 +230,7 @@ def test_a_unit_that_is_started_by_hand_is_stopped_if_another_host_has_the_lock(
     assert "stopping app.service: node1 runs app.service" in world["node2"].said
 
 
-def test_a_unit_that_is_started_by_hand_on_a_host_that_is_cut_off_is_stopped(world: World) -> None:
+def test_a_manually_started_unit_on_a_partitioned_host_is_stopped(world: World) -> None:
     world["node2"].cut()
     world.run(20)
     world.most = 2

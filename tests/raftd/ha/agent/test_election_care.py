@@ -175,7 +175,7 @@ def test_failures_do_not_count_during_the_grace_time(three):
     assert world.states()["node2"].startswith(Status.BROKEN)
 
 
-def test_a_slow_restart_by_hand_has_the_grace_time_too(three):
+def test_a_slow_manual_restart_has_the_grace_period_too(three):
     world = three(check=CHECK)
     holder = world["node1"]
     holder.state, holder.check_status = "deactivating", 1

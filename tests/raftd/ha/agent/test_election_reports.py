@@ -148,7 +148,7 @@ def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
     assert world.running() == ["node2"]
 
 
-def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
+def test_without_a_watchdog_daemon_the_set_leaves_and_does_not_start(three):
     world = three(FENCED)
     for machine in world.machines.values():
         machine.watchdog.must_exit = True
@@ -159,7 +159,7 @@ def test_without_a_keeper_the_set_leaves_and_does_not_start(three):
     assert (world.running(), world["node1"].watchdog.resets) == (["node3"], 0)
 
 
-def test_a_move_after_the_stop_of_a_keeper_is_no_failover(three):
+def test_a_move_after_the_stop_of_a_watchdog_daemon_is_no_failover(three):
     world = three(FENCED)
     world["node1"].watchdog.must_exit = True
     world.run(12)

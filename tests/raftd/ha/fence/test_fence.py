@@ -41,11 +41,11 @@ def fifo(top):
         yield file
 
 
-def test_the_agent_kills_a_set_when_the_keeper_calls_it_late():
+def test_the_agent_kills_a_set_when_the_daemon_calls_it_late():
     assert FENCE_S == GRACE_S + TIMEOUT_S
 
 
-def test_a_new_keeper_does_not_even_open_the_device_while_a_set_is_late(top, fifo):
+def test_a_new_daemon_does_not_even_open_the_device_while_a_set_is_late(top, fifo):
     agent, device = FenceFiles("app.service", str(top)), Device("dog", str(top))
     feeder = WatchdogFeeder(device, WatchdogFiles(str(top)), lambda: 100)
     agent.save_fence(107.9)
@@ -111,7 +111,7 @@ def test_a_driver_that_needs_a_long_timeout_is_refused(top, driver):
         Device("dog", str(top)).feed()
 
 
-def test_only_a_real_watchdog_lets_the_keeper_reset_the_host(top, driver):
+def test_only_a_real_watchdog_lets_the_daemon_reset_the_host(top, driver):
     os.mkfifo(top / "dev/stand-in")
     for name in ("stand-in", "missing", "softdog", IPMI):
         Device(name, str(top)).reset_host()

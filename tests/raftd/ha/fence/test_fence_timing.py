@@ -83,7 +83,7 @@ class Host:
         raise Reset
 
 
-def test_the_device_alone_resets_the_host_with_a_margin_whenever_the_keeper_freezes():
+def test_the_device_alone_resets_the_host_with_a_margin_whenever_the_daemon_freezes():
     for seed in SEEDS:
         host = Host(seed)
         host.freezes_at = host.chance.uniform(0, UNTIL - 2)
@@ -98,14 +98,14 @@ def test_the_reset_comes_in_time_after_a_delayed_feed():
         assert host.run() < UNTIL, seed
 
 
-def test_the_reset_comes_in_time_after_the_keeper_was_killed():
+def test_the_reset_comes_in_time_after_the_daemon_was_killed():
     for seed in SEEDS:
         host = Host(seed)
         host.killed_at = host.chance.uniform(UNTIL - 13, UNTIL)
         assert host.run() < UNTIL, seed
 
 
-def test_a_device_that_counts_once_is_in_time_however_slow_the_keeper_is():
+def test_a_device_that_counts_once_is_in_time_however_slow_the_daemon_is():
     for seed in SEEDS:
         host = Host(seed)
         host.countdowns, host.reset_host = 1, lambda: None
@@ -113,7 +113,7 @@ def test_a_device_that_counts_once_is_in_time_however_slow_the_keeper_is():
         assert host.run() <= UNTIL, seed
 
 
-def test_the_keeper_resets_the_host_if_the_device_never_does():
+def test_the_daemon_resets_the_host_if_the_device_never_does():
     host = Host(0)
     host.countdowns = math.inf
     assert IN_TIME < host.run() < UNTIL
@@ -135,7 +135,7 @@ def test_one_bad_reading_of_a_deadline_causes_no_reset():
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
-def test_two_hosts_never_run_the_set_if_the_keeper_is_killed_before_the_reset(three, seed):
+def test_two_hosts_never_run_the_set_if_the_daemon_is_killed_before_the_reset(three, seed):
     """With real agents and nodes, and the shortest TTL that the default election timeout allows."""
     chance = random.Random(seed)
     world = three(Margins(27, fences=True))
