@@ -26,7 +26,7 @@ RENEWAL_S = 20
 """The longest interval between renewals."""
 WARNING_INTERVAL_S = 60
 """The minimum interval between warnings about an address conflict."""
-CONFLICT_EXPIRY_S = 25
+CONFLICT_S = 25
 """A conflicting device is forgotten after this time. While present, it answers each probe."""
 LINK_TIMEOUT_S = 5
 """How long the interface may be down, for example while the network is restarted."""
@@ -129,12 +129,8 @@ class AddressMaintainer:
         self.link = link
         if now >= self._next_announcement:
             self._announce(now, link)
-        return min(
-            [
-                self._next_announcement,
-                *(each + CONFLICT_EXPIRY_S for each in self.conflicts.values()),
-            ]
-        )
+        expiries = [each + CONFLICT_S for each in self.conflicts.values()]
+        return min([self._next_announcement, *expiries])
 
     def _find_link(self) -> Link | None:
         """Return the state of the interface. If it was deleted, look for its replacement."""
@@ -164,9 +160,7 @@ class AddressMaintainer:
         That happens once in WARNING_INTERVAL_S, or two hosts would answer each other forever."""
         others = owners - self._kernel.macs() if owners - self.conflicts.keys() else owners
         heard = self.conflicts | dict.fromkeys(others, now)
-        self.conflicts = {
-            mac: time for mac, time in heard.items() if now < time + CONFLICT_EXPIRY_S
-        }
+        self.conflicts = {mac: time for mac, time in heard.items() if now < time + CONFLICT_S}
         if now < self._next_warning:
             return False
         if others:

@@ -193,14 +193,12 @@ class HolderStates:
         elif self._has_external_cause or self._blockers.has_external_fault():
             new = old.after_external_fault(why.reason, now)
         else:
-            new = old.after_failure(
-                why.reason, run_s, now, is_crash_loop=why.event is Event.CRASHED
-            )
+            is_crash_loop = why.event is Event.CRASHED
+            new = old.after_failure(why.reason, run_s, now, is_crash_loop=is_crash_loop)
         self._agent.set_eligibility(new._replace(is_offered=False))
         if why.event in FAILURES:
-            self._host.report_status(
-                f"{why}: not retrying on this host for {new.retry_delay_s:g} s"
-            )
+            delay_s = new.retry_delay_s
+            self._host.report_status(f"{why}: not retrying on this host for {delay_s:g} s")
         # When the host shuts down, systemd may stop the set just before the agent.
         is_shut_down = why.event is Event.FAILED and self._host.must_exit
         if why.reason and self._up_since is not None:

@@ -17,15 +17,13 @@ class HolderHealth:
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
-        self._is_failure_tolerated = False
+        self._is_tolerated = False
         """The set continues after the failure of `Agent.service_check`, which is not required."""
 
     @property
     def is_ailing(self) -> bool:
         """Whether the check fails, and the set runs only for lack of a better host."""
-        check = (
-            self._agent.service_check if self._is_failure_tolerated else self._agent.standby_check
-        )
+        check = self._agent.service_check if self._is_tolerated else self._agent.standby_check
         return check is not None and bool(check.failure)
 
     @property
@@ -37,7 +35,7 @@ class HolderHealth:
     @property
     def pending_failure(self) -> str:
         """A failed check, while systemd has not reported whether the set is restarting."""
-        is_pending = self.failure and not self._is_failure_tolerated
+        is_pending = self.failure and not self._is_tolerated
         return f"{self.failure}, and its failover waits for systemd" if is_pending else ""
 
     def start_set(self, wait: Wait) -> None:
@@ -56,11 +54,7 @@ class HolderHealth:
         """Run the check of a service, and return whether it lets the set count as running.
 
         `is_new` means that a unit has restarted. Raises Interrupt if a required check fails."""
-        runner, check, self._is_failure_tolerated = (
-            self._agent.runner,
-            self._agent.service_check,
-            False,
-        )
+        runner, check, self._is_tolerated = (self._agent.runner, self._agent.service_check, False)
         if check is None:
             return True
         if not check.state.began_at:
@@ -70,9 +64,9 @@ class HolderHealth:
             check.reset(self._agent.host.now())
         if check.settings.required:
             self.stop_if_hung()
-        self._is_failure_tolerated = bool(check.failure)
+        self._is_tolerated = bool(check.failure)
         check.poll()
-        return check.has_passed or self._is_failure_tolerated
+        return check.has_passed or self._is_tolerated
 
     def stop_if_hung(self) -> None:
         """Raise Interrupt if the check of a service has failed."""

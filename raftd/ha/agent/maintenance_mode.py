@@ -44,12 +44,12 @@ class MaintenanceMode:
         self.lease = 0
         """The lease of this host's hold in any step, or 0. `Tenure.hold` has only a saved hold."""
 
-    def advance(self, place: QueuePlace, other_locks: Sequence[str]) -> None:
-        """Take the next step. Raises CallFailed, OSError."""
+    def advance(self, place: QueuePlace, locks: Sequence[str]) -> None:
+        """Take the next step. `locks` are the set's other locks. Raises CallFailed, OSError."""
         queue, tenure = self._queue, self._tenure
         item = queue.get(self._key)
         if tenure.hold:
-            has_changed = (item, other_locks) != self._confirmed
+            has_changed = (item, locks) != self._confirmed
         else:
             has_changed = item is not None and self._concerns(place, item)
         if not has_changed:
@@ -65,11 +65,11 @@ class MaintenanceMode:
             return
         if hold.step == ASKED:
             if tenure.has_lock and self._take(item, hold):
-                self.advance(place, other_locks)
+                self.advance(place, locks)
         elif is_own and hold.step == RESUMING:
-            self._resume(place, other_locks)
+            self._resume(place, locks)
         elif is_own:
-            self._establish(place, other_locks, item, hold)
+            self._establish(place, locks, item, hold)
 
     def _concerns(self, place: QueuePlace, item: Item) -> bool:
         node = services.decode(Hold(), item.value).node
@@ -91,23 +91,21 @@ class MaintenanceMode:
                 queue.revoke(lease)
         return True
 
-    def _establish(
-        self, place: QueuePlace, other_locks: Sequence[str], item: Item, hold: Hold
-    ) -> None:
-        self._queue.claim(hold.lease, other_locks)
-        if not self._move_up_behind(place.lease, hold.lease, other_locks) and not self._tenure.hold:
+    def _establish(self, place: QueuePlace, locks: Sequence[str], item: Item, hold: Hold) -> None:
+        self._queue.claim(hold.lease, locks)
+        if not self._move_up_behind(place.lease, hold.lease, locks) and not self._tenure.hold:
             self._queue.revoke(hold.lease)  # another host acquired a lock before the hold
             return
         self._tenure.save_hold(hold.lease)
         self._tenure.open_guard()
         if hold.step == TAKEN:
             self._step(item, hold._replace(step=SAVED))
-        self._confirmed = (item, other_locks)
+        self._confirmed = (item, locks)
 
-    def _resume(self, place: QueuePlace, other_locks: Sequence[str]) -> None:
+    def _resume(self, place: QueuePlace, locks: Sequence[str]) -> None:
         queue, tenure = self._queue, self._tenure
-        queue.claim(place.lease, other_locks)
-        if self._move_up_behind(self.lease, place.lease, other_locks):
+        queue.claim(place.lease, locks)
+        if self._move_up_behind(self.lease, place.lease, locks):
             place.check()
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
@@ -118,12 +116,12 @@ class MaintenanceMode:
             tenure.save_hold(None)
         queue.revoke(self.lease)
 
-    def _move_up_behind(self, holder: int, successor: int, other_locks: Sequence[str]) -> bool:
+    def _move_up_behind(self, holder: int, successor: int, locks: Sequence[str]) -> bool:
         """Move the lease `successor` up to directly behind `holder` in the queue of each lock.
 
         Return True if `successor` now has each lock, or is next in line for it."""
         is_next = True
-        for unit in (self._queue.unit, *other_locks):
+        for unit in (self._queue.unit, *locks):
             leases = [each.lease for each in self._queue.candidates(unit, stale=False)]
             if successor not in leases or leases[0] not in {holder, successor}:
                 is_next = False

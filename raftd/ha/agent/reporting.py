@@ -63,7 +63,7 @@ class Reporting:
         self._files = files
         self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
-        self._file_warning = PeriodicTask(host.etc, POLL_S, "")
+        self._file_check = PeriodicTask(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
         self._units_review: tuple[list[str], tuple[str, ...], str] | None = None
@@ -85,9 +85,7 @@ class Reporting:
         if place is None or state not in _PHASES or now < self._retry_at:
             return
         warning = (
-            self._hang_warning()
-            or self._file_warning.poll(now, self._compare_file)
-            or known.settings
+            self._io_warning() or self._file_check.poll(now, self._compare_file) or known.settings
         )
         ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
         is_running = state is State.RUNNING
@@ -159,7 +157,7 @@ class Reporting:
             (settings_review.ignored_file(name), match), settings_review.unused_files(elected)
         )
 
-    def _hang_warning(self) -> str:
+    def _io_warning(self) -> str:
         for what, each in (("its settings", self._host.etc), ("its programs", self._host.programs)):
             if each.hangs(HUNG_S):
                 return f"the state of {what} is unknown, because a file system does not respond"

@@ -62,7 +62,7 @@ class StartBlockers:
         self._unloadable: list[str] = []
         self._programs: dict[str, list[str]] = {}
         """The services that run each program."""
-        self._changing_directories: list[str] = []
+        self._volatile: list[str] = []
         """Directories whose content may be different when the set starts."""
         self._members: dict[str, str] | None = None
         """The name of the cluster member that has each IP address. None until the node responds."""
@@ -97,9 +97,8 @@ class StartBlockers:
         only if it has never read them."""
         self.check_files(wait)
         ips = [ip for each in self._runner.members if each.starts and (ip := ip_of(each.name))]
-        if ips and (
-            self._members is None or (not has_lock and self._host.now() > self._members_at)
-        ):
+        is_due = not has_lock and self._host.now() > self._members_at
+        if ips and (self._members is None or is_due):
             self._read_members(wait)
         members = self._members or {}
         taken = [f"{ip} is the address of the member {members[ip]}" for ip in ips if ip in members]
@@ -153,19 +152,15 @@ class StartBlockers:
         can_catch_up = self._is_outdated and not self._host.programs.is_busy
         if can_catch_up or self._generation != self._runner.generation:
             self._read_units(wait)
-        self._missing.poll(self._host.now(), lambda: self._missing_programs(self._programs))
+        self._missing.poll(self._host.now(), lambda: self._find_missing(self._programs))
         if self._host.now() >= self._poll_at:
             self._poll_at = self._host.now() + POLL_S
             # A mount by label or UUID reveals its device only while it is mounted.
             for path in self._files.drbd_mounts() if self._plain_mounts else ():
                 self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
 
-    def _missing_programs(self, programs: Collection[str]) -> list[str]:
-        return [
-            each
-            for each in sorted(programs)
-            if self._files.is_missing(each, self._changing_directories)
-        ]
+    def _find_missing(self, programs: Collection[str]) -> list[str]:
+        return [each for each in sorted(programs) if self._files.is_missing(each, self._volatile)]
 
     def _read_units(self, wait: Wait) -> None:
         """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
@@ -186,7 +181,7 @@ class StartBlockers:
         mounts = {each for name in needed for each in graph[name].pulls if each.endswith(".mount")}
         graph.load(mounts)
         mounts = {each for each in mounts if each in runner.units or not graph[each].is_active}
-        self._changing_directories = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
+        self._volatile = [*_VOLATILE, *(f"/{unescaped(each)}" for each in mounts)]
         own = {name: _COMMAND.findall(shown[name]) for name in services if name in runner.units}
         missing = self._examine(programs, [row[0] for rows in own.values() for row in rows], wait)
         runner.external.read(runner.members, {name: self._texts(own[name]) for name in own})
@@ -209,22 +204,13 @@ class StartBlockers:
     def _examine(self, programs: Collection[str], paths: list[str], wait: Wait) -> list[str]:
         """Return the missing programs, and read those of `paths` that are local scripts. Reading
         a script on one of the set's mounts could trigger an automount, or wait for a lost disk."""
-        host, unread = (
-            self._host,
-            (*_PACKAGED, *(f"{each}/" for each in self._changing_directories)),
-        )
+        host, unread = (self._host, (*_PACKAGED, *(f"{each}/" for each in self._volatile)))
         paths = [path for path in paths if path[0] == "/" and not path.startswith(unread)]
-        missing, self._is_outdated = (
-            [each for each in self._missing.known if each in programs],
-            True,
-        )
+        missing = [each for each in self._missing.known if each in programs]
+        self._is_outdated = True
         with suppress(OSError):
             missing, self._scripts = host.programs.call(
-                lambda: (
-                    self._missing_programs(programs),
-                    {each: host.script(each) for each in paths},
-                ),
-                wait,
+                lambda: (self._find_missing(programs), {p: host.script(p) for p in paths}), wait
             )
             self._is_outdated = False
         return missing

@@ -27,13 +27,7 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import (
-    names_in,
-    numbers_in,
-    remove,
-    replace_file,
-    text_of,
-)
+from raftd.ha.base.plain_files import names_in, numbers_in, remove, replace_file, text_of
 from raftd.ha.disk.clock import Clock
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disk_rules import View

@@ -99,10 +99,8 @@ class Check:
             return self._probe_began + (0 if self._probe.has_exited() else self.settings.timeout_s)
         if not state.probed_at:
             return state.began_at or float("inf")
-        probes_faster = self._is_in_grace and not state.successes
-        return state.probed_at + (
-            min(interval_s, _FIRST_INTERVAL_S) if probes_faster else interval_s
-        )
+        is_urgent = self._is_in_grace and not state.successes
+        return state.probed_at + (min(interval_s, _FIRST_INTERVAL_S) if is_urgent else interval_s)
 
     @property
     def _is_in_grace(self) -> bool:

@@ -181,9 +181,8 @@ class Host:
         if unit in self._killers and self._killers[unit].has_exited():
             self._killers.pop(unit).close()
         if unit not in self._killers:
-            self._killers[unit] = self.start_systemctl(
-                "kill", "--kill-whom=all", "--signal=KILL", unit
-            )
+            words = ("kill", "--kill-whom=all", "--signal=KILL", unit)
+            self._killers[unit] = self.start_systemctl(*words)
 
     def link_problem(self, unit: str) -> str:
         """Return why the address of this unit cannot be added now, or an empty string."""

@@ -65,7 +65,7 @@ class Runner:
         `units`, so that `refresh` cannot hide a restart."""
         self._was_active: set[str] = set()
         """The units that have been seen active since the last `start`."""
-        self._was_not_failed: set[str] = set()
+        self._was_ok: set[str] = set()
         """The units that have been seen in a state other than "failed" since the last `start`."""
         self._helpers: set[str] = set()
         """The parts that exited cleanly right after the start: see HELPER_S."""
@@ -203,7 +203,7 @@ class Runner:
 
     def start(self, wait: Wait) -> None:
         """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
-        self._was_active, self._was_not_failed, self._helpers = set(), set(), set()
+        self._was_active, self._was_ok, self._helpers = set(), set(), set()
         if any(each.state_with_job for each in self.units.values()):
             self.update(wait)  # the guard may have skipped that job since
         self.external.prepare_start(self.units)
@@ -244,9 +244,7 @@ class Runner:
         self.invocations = invocations
         self.failed_jobs = tuple(each.name for each in self.members if self._is_failed_job(each))
         self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
-        self._was_not_failed.update(
-            name for name, unit in self.units.items() if unit.state != "failed"
-        )
+        self._was_ok.update(name for name, unit in self.units.items() if unit.state != "failed")
         self._query_at = self._host.now() + (CHANGING_S if self.is_changing else FULL_QUERY_S)
         needed = [each.name for each in self.members if self._must_run(each)]
         seen, self._since = self._since, {name: self.units[name].since for name in needed}
@@ -299,7 +297,7 @@ class Runner:
         # A unit that has joined a running set starts with it only the next time.
         was_started = member.starts and not was_up
         if unit.state == "failed" and member.role != "triggered" and not unit.was_skipped:
-            return was_started or member.name in self._was_not_failed
+            return was_started or member.name in self._was_ok
         was_started |= member.name in self._was_active
         return unit.has_ended and was_started and self._must_run(member)
 
