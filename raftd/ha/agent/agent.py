@@ -8,8 +8,9 @@ from contextlib import suppress
 from raftd.errors import CallFailed
 from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.eligibility import Eligibility
+from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.reporting import Reporting
 from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers

@@ -14,7 +14,7 @@ from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.failback import Failback
 from raftd.ha.agent.holder import HolderStates
-from raftd.ha.agent.queue import QueuePlace
+from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.standby_recovery import StandbyRecovery
 from raftd.ha.agent.states import URGENT, Event, Interrupt, State
 from raftd.ha.agent.tenure import STEP_S
@@ -239,7 +239,7 @@ class Election:
         self._finish_handover()
         seconds = HANDOVER_S if self._host.turns.has(MOVE) else STEP_S if is_urgent else POLL_S
         with suppress(LeaseLost):  # `renew` reports it
-            place.acquire(self._tenure.limit_wait(seconds))
+            place.wait_for_lock(self._tenure.limit_wait(seconds))
         self._host.pause(0)
 
     def _finish_handover(self) -> None:

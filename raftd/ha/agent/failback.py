@@ -6,7 +6,8 @@ from contextlib import suppress
 
 from raftd.client.values import Compare, Put
 from raftd.errors import CallFailed
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.local.host import Host
 from raftd.workloads import keys, preferences
 from raftd.workloads.status import Status

@@ -13,7 +13,7 @@ from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.clearance import Clearance
 from raftd.ha.agent.decisions import has_standby
 from raftd.ha.agent.holder_health import HolderHealth
-from raftd.ha.agent.queue import QueuePlace
+from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START

@@ -10,7 +10,8 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from raftd.errors import CallFailed
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.host import Host
 from raftd.ha.local.settings import Settings

@@ -8,9 +8,10 @@ import signal
 import socket
 from dataclasses import replace
 
-from raftd.client.blocking import BlockingNetwork
+from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.deadline import Deadline
 from raftd.client.locks import AsyncLock
+from raftd.workloads.status import Status
 
 
 class SignallingNetwork(BlockingNetwork):
@@ -25,24 +26,48 @@ class SignallingNetwork(BlockingNetwork):
         return connected
 
 
-class Lock(AsyncLock):
-    """A lock whose holder can be replaced by another process, and whose reserve can change."""
+class QueuePlace(AsyncLock):
+    """This host's entry in the queue for the lock. Its lease outlives this process."""
+
+    state = ""
+    """The status text that was last published. Empty just after the lease was resumed."""
+
+    @property
+    def status(self) -> Status:
+        return Status.of(self.state)
+
+    @property
+    def lease(self) -> int:
+        return self.id
 
     @property
     def is_direct(self) -> bool:
         return self._state.direct
 
-    @property
-    def checked_until(self) -> float:
-        """`until` without reading further replies, one of which could report a loss."""
-        return self._state.until
+    def set_state(self, state: str) -> None:
+        self.state = state
+
+    def set_reserve(self, seconds: float) -> None:
+        """Count the lease as lost this long before `until`."""
+        self._reserve = seconds
+
+    def inherit(self, token: int) -> None:
+        """Assume that the lock still has this token, until the node reports another place."""
+        self._token = token
 
     def extend_deadline(self, until: float) -> None:
+        """Use a deadline that the cluster has promised for this lease on another connection."""
         if self._lost is None and until > self._state.until:
             self._state = replace(self._state, until=until)
 
-    def inherit(self, token: int) -> None:
-        self._token = token
+    def wait_for_lock(self, seconds: float) -> bool:
+        """Return whether this host has the lock within this time. Raises LeaseLost."""
+        return run(self.acquire(seconds))
 
-    def set_reserve(self, seconds: float) -> None:
-        self._reserve = seconds
+    def confirm(self) -> float:
+        """Return the lease's deadline. Raises LeaseLost if the set must be stopped."""
+        run(self.check())
+        return self._state.until  # `until` would read further replies, which could report a loss
+
+    def release(self) -> None:
+        run(self.aclose())

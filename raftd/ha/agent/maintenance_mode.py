@@ -20,7 +20,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftd.client.values import Compare, Delete, Item, Put
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.tenure import Tenure
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, place_of
@@ -106,7 +107,7 @@ class MaintenanceMode:
         queue, tenure = self._queue, self._tenure
         queue.claim(place.lease, locks)
         if self._move_up_behind(self.lease, place.lease, locks):
-            place.check()
+            place.confirm()
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
         elif tenure.may_be_running:  # stop first

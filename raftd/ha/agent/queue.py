@@ -1,4 +1,4 @@
-"""`Queue` makes the agent's calls to its node. `QueuePlace` is its place in the lock's queue.
+"""`Queue` makes the agent's calls to its node.
 
 Keys are read from the local node's state by default. That state is recent enough: when this host
 acquires the lock, its node has already applied everything that was written before.
@@ -22,7 +22,7 @@ from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Item, Put, Txn
 from raftd.errors import CallFailed, Invalid, NoQuorum
 from raftd.ha.agent.decisions import Placement
-from raftd.ha.agent.lock import Lock
+from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.base.margins import Margins
 from raftd.workloads import preferences, services
 from raftd.workloads.keys import (
@@ -52,69 +52,6 @@ class _QuickCall(Call[T]):
 
     def within(self, seconds: float | None) -> Parameters:
         return super().within(min(seconds or TIMEOUT_S, 0.05))
-
-
-class QueuePlace:
-    """This host's entry in the queue for the lock. Its lease outlives this process."""
-
-    def __init__(self, lock: Lock, state: str) -> None:
-        self._lock = lock
-        self.state = state
-        """The status text that was last published. Empty just after the lease was resumed."""
-
-    @property
-    def status(self) -> Status:
-        return Status.of(self.state)
-
-    @property
-    def lease(self) -> int:
-        return self._lock.id
-
-    @property
-    def until(self) -> float:
-        """The time before which no other host can acquire the lock, if this host has it."""
-        return self._lock.until
-
-    @property
-    def waiting(self) -> int | None:
-        """The number of entries ahead. None if this host has the lock or does not know yet."""
-        return self._lock.waiting
-
-    @property
-    def is_direct(self) -> bool:
-        return self._lock.is_direct
-
-    @property
-    def token(self) -> int:
-        """The lock's fencing token, or 0 if this host does not have the lock."""
-        return self._lock.token
-
-    def set_state(self, state: str) -> None:
-        self.state = state
-
-    def inherit(self, token: int) -> None:
-        """Assume that the lock still has this token, until the node reports another place."""
-        self._lock.inherit(token)
-
-    def extend_deadline(self, until: float) -> None:
-        """Use a deadline that the cluster has promised for this lease on another connection."""
-        self._lock.extend_deadline(until)
-
-    def acquire(self, seconds: float) -> bool:
-        """Wait for the lock, and return whether this host has it now. Raises LeaseLost."""
-        return run(self._lock.acquire(seconds))
-
-    def check(self) -> float:
-        """Return `until`. Raises LeaseLost if the unit must be stopped."""
-        run(self._lock.check())
-        return self._lock.checked_until
-
-    def set_reserve(self, seconds: float) -> None:
-        """Count the lease as lost this long before `until`."""
-        self._lock.set_reserve(seconds)
-
-    def release(self) -> None:
-        run(self._lock.aclose())
 
 
 class Queue:
@@ -169,15 +106,16 @@ class Queue:
 
     def try_session(self, ttl_s: float, reserve_s: float, timeout_s: float) -> None:
         """Open and close a session. Raises Invalid if the node rejects its times."""
-        run(run(Lock.open(self._pool, reserve_s, timeout_s, ttl=ttl_s)).aclose())
+        run(run(QueuePlace.open(self._pool, reserve_s, timeout_s, ttl=ttl_s)).aclose())
 
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
     ) -> QueuePlace:
         request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
-        opening = Lock.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s)
-        lock = self._run("Session", opening, needs_quorum=True)
-        return QueuePlace(lock, state if lease is None else "")
+        opening = QueuePlace.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s)
+        place = self._run("Session", opening, needs_quorum=True)
+        place.set_state(state if lease is None else "")
+        return place
 
     def extend(self, place: QueuePlace) -> None:
         """Renew a direct lease with the grace period, so that it outlasts a short absence."""

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from raftd.errors import CallFailed
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host

@@ -12,7 +12,7 @@ from contextlib import suppress
 from raftd.errors import CallFailed
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.eligibility import Eligibility
-from raftd.ha.agent.queue import QueuePlace
+from raftd.ha.agent.lock import QueuePlace
 from raftd.workloads import agents, keys
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status

@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 from raftd.errors import EXPIRED, CallFailed, LeaseLost
 from raftd.ha.agent.lease_choice import LeaseChoice
-from raftd.ha.agent.queue import TIMEOUT_S, Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import TIMEOUT_S, Queue
 from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
 from raftd.ha.base.background import Task
 from raftd.ha.local.files import Files, SavedLease
@@ -144,8 +145,8 @@ class Tenure:
         if self.place is None:
             return None
         try:
-            until = self.place.check()
-            if not self.has_lock and self.place.acquire(0):
+            until = self.place.confirm()
+            if not self.has_lock and self.place.wait_for_lock(0):
                 self._apply(Change.GRANTED)
         except LeaseLost as lost:
             is_early = self.place.until <= self._host.now() < self.until
@@ -169,7 +170,7 @@ class Tenure:
         self.feed()
         if self.place is not None:
             with suppress(LeaseLost):
-                self._publish(self.place.check())
+                self._publish(self.place.confirm())
         return min(STEP_S, self.margins.tick_s / 2)
 
     def prepare_successor(self) -> bool:

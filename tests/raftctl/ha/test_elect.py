@@ -16,7 +16,8 @@ from typing import Any
 
 import pytest
 
-from raftd.ha.agent.queue import Queue, QueuePlace
+from raftd.ha.agent.lock import QueuePlace
+from raftd.ha.agent.queue import Queue
 from raftd.ha.local import files, settings
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import Unit, full_name, read, service_for
