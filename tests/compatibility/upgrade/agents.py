@@ -1,16 +1,18 @@
 """`Agents`: the real `raftctl elect app` of any release, for each node of a cluster.
 
 Each has its own /run and /etc, in the node's directory. Its systemctl is a script that knows one
-service without processes, and notes when that starts and stops. tests/hosts/package has the real
-systemd.
+service without processes, and notes when that starts and stops. A start fails while /run/broken
+exists. tests/hosts/package has the real systemd.
 """
 
 import json
 import os
+import signal
 import subprocess
 from contextlib import ExitStack
+from pathlib import Path
 
-from tests.compatibility.upgrade.releases import python, raftctl
+from tests.compatibility.upgrade.releases import python, raftctl, source
 from tests.support.waiting import wait_until
 
 _SYSTEMCTL = r"""#!/bin/sh
@@ -25,7 +27,9 @@ show*)
             printf 'Id=%s\nLoadState=loaded\nActiveState=%s\n\n' "$name" "$(state "$name")"
         esac
     done ;;
-*start*app.service*\ inactive) ln -s $$ $link; echo "start $NODE" >>"$CHANGES" ;;
+*start*app.service*\ inactive)
+    test ! -e /run/broken || exit 1
+    ln -s $$ $link; echo "start $NODE" >>"$CHANGES" ;;
 *stop*app.service*\ active | kill*app.service*\ active) rm $link; echo "stop $NODE" >>"$CHANGES" ;;
 esac
 """
@@ -33,16 +37,23 @@ _OWN_DIRECTORIES = (
     *("setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--mount", "sh", "-ec"),
     *('mount -n --bind run /run; mount -n --bind etc /etc; exec "$@"', "sh"),
 )
+_REGISTERED = "run/raftd-elect/app.service.agent"
 TTL_S = 60
 """So the service outlasts the restart of a node on a busy machine."""
+
+
+def inherited_eligibility(environ):
+    """Return the failures and the back-off in the text of a reloaded agent's /proc/PID/environ."""
+    variables = dict(each.partition("=")[::2] for each in environ.split("\0"))
+    return json.loads(variables["RAFTD_ELECT_FITNESS"])
 
 
 class Agents(ExitStack):
     """All processes are killed at the end of `with`. A `fenced` set also needs `Fencing`."""
 
-    def __init__(self, cluster, *, fenced=False):
+    def __init__(self, cluster, *, fenced=False, settings=""):
         super().__init__()
-        settings = f'ttl = "{TTL_S}s"\n' + ("fence = true\n" if fenced else "")
+        settings = f'ttl = "{TTL_S}s"\n' + ("fence = true\n" if fenced else "") + settings
         self._cluster = cluster
         self._processes = {}
         self._place = cluster.directory / "systemd"
@@ -71,17 +82,34 @@ class Agents(ExitStack):
         command["args"] = [*_OWN_DIRECTORIES, *command["args"]]
         command["env"] |= {
             "PATH": f"{self._place}:{os.environ['PATH']}",
+            "PYTHONPATH": str(self._install(release, node)),
             "RUNTIME_DIRECTORY": "/run/raftd-elect",
             "NODE": node.name,
             "CHANGES": str(self._place / "changes"),
         }
-        registered = node.directory / "run/raftd-elect/app.service.agent"
+        registered = node.directory / _REGISTERED
         registered.unlink(missing_ok=True)
         with node.log_file.open("a") as log:
             process = self.enter_context(subprocess.Popen(**command, stdout=log, stderr=log))
         self.callback(process.kill)
         self._processes[node.name] = process
         wait_until(registered.exists, f"the agent on {node.name} has started")
+
+    def _install(self, release, node):
+        """Point the host's library at a release, and return the library's path."""
+        link = self._place / f"library-{node.name}"
+        link.unlink(missing_ok=True)
+        link.symlink_to(source(release))
+        return link
+
+    def reload(self, release, node):
+        """Make the agent execute a release, and return the eligibility that it has passed on."""
+        process, registered = self._processes[node.name], node.directory / _REGISTERED
+        self._install(release, node)
+        registered.unlink()
+        process.send_signal(signal.SIGHUP)
+        wait_until(registered.exists, f"the agent on {node.name} has reloaded")
+        return inherited_eligibility(Path(f"/proc/{process.pid}/environ").read_text())
 
     def start_all(self, release):
         """The first node runs the service, and the others wait in their order."""

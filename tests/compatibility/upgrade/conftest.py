@@ -1,3 +1,6 @@
-"""The tests in live/ run earlier releases from git, so only `make test-upgrade` collects them."""
+"""The tests in live/ run earlier releases from git, so only `make test-upgrade` collects them.
+
+CI omits those that are marked `long`: slow cases whose neighboring releases it tests.
+"""
 
 collect_ignore = ["live"]

@@ -15,7 +15,7 @@ import subprocess
 import time
 from contextlib import ExitStack, suppress
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, python, run_python
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, python, run_python
 from tests.support.waiting import wait_until
 
 _IMPORTS = {
@@ -28,6 +28,11 @@ from raftctl.fence.keeper import TURN_S, Keeper as WatchdogFeeder
 from raftctl.fence.device import Device
 from raftctl.fence.files import WatchdogFiles
 from raftctl.fence.keeper import TURN_S, WatchdogFeeder
+""",
+    SIXTH: """
+from raftd.ha.fence.device import Device
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 """,
     CURRENT: """
 from raftd.ha.fence.device import Device

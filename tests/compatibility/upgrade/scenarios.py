@@ -12,7 +12,7 @@ import time
 import tomllib
 from base64 import b64decode, b64encode
 
-from tests.compatibility.upgrade import disks, passwords, site
+from tests.compatibility.upgrade import disks, health, passwords, site
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing
@@ -22,6 +22,7 @@ from tests.compatibility.upgrade.releases import (
     FOURTH,
     LEVELS,
     SECOND,
+    SIXTH,
     THIRD,
     install,
     raftctl,
@@ -207,11 +208,37 @@ def serving(release, cluster, random):
         wait_for_check(release, first)
         keys = keys_of(first)
         cluster.kill_all()
+    _archive_hosts(cluster)
+    seen = {"token": token, "logged_in_at": logged_in_at, "deadline": fencing.deadline(first)}
+    return {"keys": keys, **seen}
+
+
+def checking(release, cluster, random):
+    """Three hosts whose processes are all killed after a health check has moved a service from
+    node2 to node3. node1 is broken, and the notify command has failed on node3. hosts.tar has /run
+    and /etc of each host, including the files of `raftctl units add web` on node1."""
+    first, second, third = cluster.start()
+    wait_for_level(release, first)
+    with Agents(cluster, settings=health.settings(failures=2)) as agents:
+        health.start_with_broken_host(release, agents, cluster)
+        eligibility = agents.reload(release, first)
+        (third.directory / "run/notify-fails").touch()
+        (second.directory / "run/sick").touch()
+        agents.wait_for(release, node2="waits", node3="runs")
+        wait_until(lambda: "notify-failed" in raftctl(release, first, "-o json status"), "it fails")
+        write(release, first, random)
+        wait_for_check(release, first)
+        keys = keys_of(first)
+        cluster.kill_all()
+    health.add_unit_files(release, first)
+    _archive_hosts(cluster)
+    return {"keys": keys, "eligibility": eligibility}
+
+
+def _archive_hosts(cluster):
     with tarfile.open(cluster.directory / "hosts.tar", "w") as archive:
         for node, top in itertools.product(cluster, ("run", "etc")):
             archive.add(node.directory / top, f"host-{node.name}/{top}")
-    seen = {"token": token, "logged_in_at": logged_in_at, "deadline": fencing.deadline(first)}
-    return {"keys": keys, **seen}
 
 
 def replicating(release, cluster, random):
@@ -282,12 +309,13 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
-        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
-        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH)),
-        (3, joined, (THIRD, FOURTH, FIFTH)),
-        (3, serving, (FOURTH, FIFTH)),
-        (1, replicating, (FIFTH,)),
+        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
+        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
+        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
+        (3, joined, (THIRD, FOURTH, FIFTH, SIXTH)),
+        (3, serving, (FOURTH, FIFTH, SIXTH)),
+        (1, replicating, (FIFTH, SIXTH)),
+        (3, checking, (SIXTH,)),
         (3, skipped, (SECOND,)),
         (1, refused, (SECOND,)),
         (1, returned, (FIRST,)),

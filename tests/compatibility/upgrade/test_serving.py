@@ -23,7 +23,7 @@ from raftd.workloads import agents, keys, preferences
 from raftd.workloads.status import Status
 from tests.compatibility.upgrade import passwords
 from tests.compatibility.upgrade.agents import TTL_S
-from tests.compatibility.upgrade.releases import FIFTH, FOURTH
+from tests.compatibility.upgrade.releases import FIFTH, FOURTH, SIXTH
 from tests.compatibility.upgrade.stored import unpack, upgraded
 from tests.raftd.node.cluster import NOON
 
@@ -31,7 +31,7 @@ UNIT = "app.service"
 CALL_S = 10
 
 
-@pytest.fixture(params=[FOURTH, FIFTH])
+@pytest.fixture(params=[FOURTH, FIFTH, pytest.param(SIXTH, marks=pytest.mark.long)])
 def expected(request, tmp_path):
     """Unpack the data directories, and the directories host-NODE with /run and /etc."""
     found = unpack(f"{request.param}-serving", tmp_path)

@@ -1,13 +1,18 @@
-"""Upgrades booted hosts from the previous release, whose agents keep running on the new files."""
+"""Upgrades booted hosts from 0.4.0 or later, whose agents keep running on the new files."""
 
+import json
 import subprocess
 from contextlib import contextmanager
 
 import pytest
 
-from tests.compatibility.upgrade.history import PREVIOUS
+from tests.compatibility.upgrade import health
+from tests.compatibility.upgrade.agents import inherited_eligibility
+from tests.compatibility.upgrade.history import FIFTH, PREVIOUS
 from tests.hosts.package import debian
-from tests.support.waiting import EXPIRY_PATIENCE_S
+from tests.hosts.package.elected import ELECT
+from tests.hosts.package.test_earlier_agents import ONLY_THE_FIRST_IS_SHORT
+from tests.support.waiting import EXPIRY_PATIENCE_S, wait_until
 
 UNITS = "/etc/systemd/system"
 ADDRESS, LATE_ADDRESS = "raftd-address@192.0.2.10-24", "raftd-address@192.0.2.11-24"
@@ -22,6 +27,16 @@ FILES = {
     "[Timer]\nOnCalendar=*:*:0/3\nAccuracySec=1s\n",
     f"{UNITS}/tick.service": "[Service]\nType=oneshot\nExecStart=touch /run/tick\n",
 }
+ADDRESS_AGENT = f"raftd-elect@{ADDRESS}.service"
+BREAKABLE = "[Service]\nExecStartPre=test ! -e /run/broken\nExecStart=sleep infinity\n"
+SLOW_RECOVERY = """ttl = "15s"
+[check]
+command = "test ! -e /run/unfit"
+timeout = 20
+grace = 0.1
+failures = 1
+successes = 1000
+"""
 
 
 def elect(hosts, address_ttl):
@@ -65,7 +80,9 @@ def address_events(host):
         events += monitor.stdout
 
 
-@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize(
+    "old_hosts", [FIFTH, pytest.param(PREVIOUS, marks=pytest.mark.long)], indirect=True
+)
 @pytest.mark.parametrize(
     ("system", "address_ttl"),
     [
@@ -90,7 +107,7 @@ def test_an_upgrade_interrupts_nothing_and_the_old_agents_fail_over(old_hosts, a
     assert invocations(hosts, agents) == processes
     assert invocations(hosts, RUNNING) == runs
 
-    # The old agents of this set have not yet imported the code for addresses.
+    # In 0.4.0, the agents of this set have not yet imported the code for addresses.
     needs = f"[Unit]\nBindsTo={LATE_ADDRESS}.service\nAfter={LATE_ADDRESS}.service\n"
     for host in (second, third):
         host.write(f"{UNITS}/web.service", needs + FILES[f"{UNITS}/web.service"])
@@ -112,5 +129,80 @@ def test_an_upgrade_interrupts_nothing_and_the_old_agents_fail_over(old_hosts, a
         second.until(f"journalctl -u {agent} | sed -n '/re-executing/,$p' | grep 'running here'")
     assert [second.show(each, "InvocationID") for each in RUNNING] == runs
     assert invocations(hosts, agents) == processes
+    for host in hosts.values():
+        assert "Traceback" not in host.journal("--unit=raftd*")
+
+
+def elect_with_failures(hosts):
+    """node2 runs a service and an address. On node1, the service is broken, and the address's check
+    has failed."""
+    first, second, _ = hosts.values()
+    first.sh("touch /run/broken /run/unfit")
+    for host in hosts.values():
+        host.sh("mkdir -p /etc/raftd/units")
+        host.write(f"{UNITS}/app.service", BREAKABLE)
+        host.write("/etc/raftd/units/app.toml", health.settings(failures=1000))
+        host.write(f"/etc/raftd/units/{ADDRESS}.toml", SLOW_RECOVERY)
+        host.run("systemctl", "enable", "--now", ELECT, ADDRESS_AGENT)
+        if host is first:
+            first.until(f"journalctl -u {ELECT} | grep 'not retrying'")
+            wait_until(lambda: check_state(first, ADDRESS)["failure"], "the check fails")
+        else:
+            second.until(f"grep start /run/events && systemctl is-active {ADDRESS}")
+            host.until("raftctl kv range raftd/units/app.service/ | grep 'is broken'")
+    first.sh("rm /run/broken")
+
+
+def check_state(host, unit):
+    return json.loads(host.until(f"grep target /run/raftd-elect/{unit}.service.check"))
+
+
+def reload(host, agent):
+    """Reload an agent, and return the eligibility that it has passed to its successor."""
+    started = f"journalctl -u {agent} | tac | sed '/re-executing/q' | grep -E 'running here| runs'"
+    count = f"$(journalctl -u {agent} | grep -c re-executing)"
+    before = host.sh(f"echo {count}")
+    host.run("systemctl", "reload", agent)
+    host.until(f"test {count} -gt {before} && {started}")
+    return inherited_eligibility(host.sh(f"cat /proc/{host.show(agent, 'MainPID')}/environ"))
+
+
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
+def test_an_upgrade_and_a_reload_keep_services_back_offs_and_checks(old_hosts):
+    hosts = old_hosts
+    first, second, third = hosts.values()
+    elect_with_failures(hosts)
+
+    def pids():
+        units = ("app", ADDRESS, ELECT, ADDRESS_AGENT)
+        return [host.show(unit, "MainPID") for host in hosts.values() for unit in units]
+
+    before = pids()
+    for host in hosts.values():
+        assert "will fail" not in host.sh("dpkg -i /shared/raftd.deb")
+        host.sh("raftctl --timeout 60 restart")
+    # Neither check reaches the 1000 probes that would change its result.
+    first.sh("rm /run/unfit")
+    second.sh("touch /run/sick")
+    wait_until(lambda: check_state(second, "app")["failures"], "a probe fails")
+    failing, recovering = check_state(second, "app"), check_state(first, ADDRESS)
+    back_off, *_ = [reload(host, ELECT) for host in hosts.values()]
+    for host in hosts.values():
+        reload(host, ADDRESS_AGENT)
+
+    health.assert_continues(lambda: check_state(second, "app"), failing, "failures")
+    health.assert_continues(lambda: check_state(first, ADDRESS), recovering, "successes")
+    assert back_off["is_broken"]
+    assert reload(first, ELECT).items() >= back_off.items()  # This is the new agent's own state.
+    first.until("raftctl kv range raftd/units/app.service/ | grep 'is broken'")
+    first.until(f"raftctl kv range raftd/units/{ADDRESS}.service/ | grep 'its check fails'")
+    assert pids() == before
+    assert second.sh("cat /run/events") == "start"
+
+    # The grace period of an hour has not begun again, and the failover skips the broken host.
+    second.write("/etc/raftd/units/app.toml", health.settings(failures=2))
+    second.run("systemctl", "reload", ELECT)
+    third.until("systemctl is-active app")
     for host in hosts.values():
         assert "Traceback" not in host.journal("--unit=raftd*")

@@ -4,14 +4,14 @@ import json
 
 import pytest
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, attempt, raftctl
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, attempt, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
 
 @pytest.mark.parametrize(
     ("command", "daemon"),
-    [(CURRENT, FOURTH), (FOURTH, CURRENT), (CURRENT, FIFTH), (FIFTH, CURRENT)],
+    [pair for each in (FOURTH, FIFTH, SIXTH) for pair in ((CURRENT, each), (each, CURRENT))],
 )
 def test_save_works_across_releases(command, daemon, tmp_path):
     with cluster_of(daemon, 2).start() as cluster:

@@ -7,9 +7,11 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 
+import pytest
+
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.live.steps import restart
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, python
+from tests.compatibility.upgrade.releases import CURRENT, FIFTH, SIXTH, python
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
 from tests.support.daemons.client import CallError, NoAnswer, NoConnection
 from tests.support.daemons.holder import Holder
@@ -29,12 +31,13 @@ with Client(timeout=60) as client, client.lock("app", ttl=10) as lock:
 """
 
 
-def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire():
-    with cluster_of(FIFTH, 3).start() as cluster:
+@pytest.mark.parametrize("earlier", [FIFTH, SIXTH])
+def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
+    with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster
-        wait_for_level(FIFTH, first)
+        wait_for_level(earlier, first)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        holder = subprocess.Popen(**python(FIFTH, first, "-c", _HOLDER), **pipes)
+        holder = subprocess.Popen(**python(earlier, first, "-c", _HOLDER), **pipes)
         cluster.belongings.enter_context(holder)
         cluster.belongings.callback(holder.kill)
 

@@ -10,7 +10,15 @@ from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing, now
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, NOT_NOW, attempt, raftctl
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    NOT_NOW,
+    SIXTH,
+    attempt,
+    raftctl,
+)
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
 from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces
@@ -101,7 +109,7 @@ def start_fenced_set(earlier, cluster):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [FOURTH, FIFTH])
+@pytest.mark.parametrize("earlier", [FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH])
 def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, _, third = cluster
@@ -132,7 +140,7 @@ def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [FOURTH, FIFTH])
+@pytest.mark.parametrize("earlier", [FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH])
 def test_old_and_new_agents_follow_the_same_preference(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster

@@ -15,6 +15,7 @@ from tests.compatibility.upgrade.releases import (
     FOURTH,
     LEVELS,
     NOT_NOW,
+    SIXTH,
     THIRD,
     attempt,
     install,
@@ -44,7 +45,9 @@ def restart_with_tap(cluster, node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [THIRD, FOURTH, FIFTH])
+@pytest.mark.parametrize(
+    "earlier", [THIRD, FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH]
+)
 def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
     with cluster_of(earlier, 3) as cluster:
         site.form(earlier, cluster)

@@ -19,6 +19,7 @@ from tests.compatibility.upgrade.releases import (
     LEVELS,
     NOT_NOW,
     SECOND,
+    SIXTH,
     THIRD,
     install,
     python,
@@ -30,7 +31,7 @@ from tests.compatibility.upgrade.stored import content
 from tests.support.waiting import wait_until
 
 PROGRAM = Path(__file__).with_name("program.py")
-LOCK_OPTIONS = {SECOND: {"reserve": 1}, FOURTH: {"ttl": 60}, FIFTH: {"ttl": 60}}
+LOCK_OPTIONS = {SECOND: {"reserve": 1}, FOURTH: {"ttl": 60}, FIFTH: {"ttl": 60}, SIXTH: {"ttl": 60}}
 """The lock must outlast a restart of its node on a slow machine. 0.1.0 has a fixed TTL."""
 
 
@@ -44,7 +45,9 @@ def wait_for_writes(cluster, programs):
     wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
 
 
-@pytest.mark.parametrize("earlier", [SECOND, FOURTH, FIFTH])
+@pytest.mark.parametrize(
+    "earlier", [SECOND, FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH]
+)
 def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
     with encrypted(earlier) as cluster:
         first, second, third = cluster
@@ -80,7 +83,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH])
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH, SIXTH])
 def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
     history.require(release)
@@ -96,7 +99,7 @@ def test_both_releases_compute_the_same_hashes(release):
         wait_until_equal(cluster, level=LEVELS[release])
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH])
+@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, FIFTH, SIXTH])
 def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
     history.require(release)
     with cluster_of(CURRENT, 1).start() as cluster:
@@ -124,7 +127,7 @@ CALLS = (
 )
 
 
-@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH, FIFTH])
+@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH, FIFTH, SIXTH])
 def test_the_earlier_raftctl_gets_the_same_fields(earlier):
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:

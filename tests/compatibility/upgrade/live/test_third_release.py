@@ -9,7 +9,15 @@ from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, THIRD, raftctl, run_python
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    SIXTH,
+    THIRD,
+    raftctl,
+    run_python,
+)
 from tests.compatibility.upgrade.scenarios import cluster_of, keys_of
 from tests.compatibility.upgrade.stored import unpack
 from tests.raftd.etcd.clients import url_of
@@ -63,7 +71,7 @@ def end_sessions(node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH])
+@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH, SIXTH])
 def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
     expected = unpack(f"{release}-joined", tmp_path)
     with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
