@@ -51,7 +51,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=10, help="no round begins later (10)")
     parser.add_argument("--suite", choices=debian.SUITES, default=debian.SUITES[0])
     parser.add_argument("--round", type=int, default=1, help="skip the rounds before this one")
-    mixed = f"run raftd 0.4.0 on {EARLIER_HOST}, and test only what that release supports"
+    mixed = f"run the previous release on {EARLIER_HOST}"
     parser.add_argument("--mixed", action="store_true", help=mixed)
     for name, known in (("shapes", shapes.SHAPES), ("actions", ACTIONS)):
         listed = f"only some of: {', '.join(known)}"
@@ -59,13 +59,8 @@ def parse() -> argparse.Namespace:
             f"--{name}", nargs="+", choices=known, default=[*known], metavar="NAME", help=listed
         )
     options = parser.parse_args()
-    if options.mixed:
-        options.actions = [each for each in options.actions if each not in troubles.TROUBLES]
-        options.shapes = [name for name in options.shapes if name != "vip"]
-        if not (options.actions and options.shapes):
-            parser.error("--mixed supports neither the troubles nor the shape vip")
-        if reason := history.why_missing(history.FIFTH):
-            parser.error(reason)
+    if options.mixed and (reason := history.why_missing(history.PREVIOUS)):
+        parser.error(reason)
     return options
 
 
@@ -116,7 +111,7 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
             count += len(names)
             if (minutes := (time.monotonic() - start) / 60) >= options.minutes:
                 break
-            if number % 2 and not options.mixed:
+            if number % 2:
                 fault = FAULTS[(options.seed + number // 2) % len(FAULTS)]
                 check_explanation(lab, random.Random(f"explain {options.seed} {number}"), fault)
     return (
@@ -156,18 +151,20 @@ def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:
     if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
         say("this package has no fencing")
         chosen = [each for each in chosen if not each.is_fenced]
-    if options.seed % 2 and not options.mixed:
+    if options.seed % 2:
         chosen = [shapes.with_options(each) for each in chosen]
     shapes.install(tree, chosen)
     trees = stack.enter_context(memory.disks(tree)) if needs_disks(options) else {}
     if options.mixed:
-        trees[EARLIER_HOST] = install(earlier.package_of(history.FIFTH), "earlier.deb")
+        trees[EARLIER_HOST] = install(earlier.package_of(history.PREVIOUS), "earlier.deb")
         shapes.install(trees[EARLIER_HOST], chosen)
+        if needs_disks(options):
+            trees |= stack.enter_context(memory.disks(trees[EARLIER_HOST], [EARLIER_HOST]))
     lab = Lab(stack.enter_context(Hosts.boot(tree, shared, shared, trees)), chosen)
     if options.mixed:
         lab.packages[EARLIER_HOST] = "/shared/earlier.deb"
         lab.tolerated.add("versions-mixed")
-        lab.note(f"{EARLIER_HOST} runs the package of commit {history.FIFTH}")
+        lab.note(f"{EARLIER_HOST} runs the package of commit {history.PREVIOUS}")
     return lab
 
 

@@ -10,7 +10,7 @@ import os
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -38,7 +38,7 @@ def _permit_locking(tree: Path) -> None:
 
 
 @contextmanager
-def disks(tree: Path) -> Iterator[dict[str, Path]]:
+def disks(tree: Path, nodes: Iterable[str] = ADDRESSES) -> Iterator[dict[str, Path]]:
     """Yield a read-only block device with the files of `tree` for each host."""
     _permit_locking(tree)
     with ExitStack() as stack:
@@ -47,8 +47,7 @@ def disks(tree: Path) -> Iterator[dict[str, Path]]:
             mkfs = ["mkfs.ext4", "-q", "-O", "^has_journal", "-d", tree, image.name]
             subprocess.run(mkfs, check=True)
             devices = {
-                node: stack.enter_context(loop_device(image.name, "--read-only"))
-                for node in ADDRESSES
+                node: stack.enter_context(loop_device(image.name, "--read-only")) for node in nodes
             }
         for device in devices.values():
             read_ahead = Path(f"/sys/block/{device.name}/queue/read_ahead_kb")

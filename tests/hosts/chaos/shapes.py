@@ -241,7 +241,7 @@ SHAPES = {each.name: each for each in _ALL}
 
 
 def with_options(shape: Shape) -> Shape:
-    """Add the optional settings, which raftd 0.4 does not know."""
+    """Add the optional settings for notifications and health checks."""
     settings = f"notify = 'echo $RAFTD_EVENT $RAFTD_UNIT $RAFTD_NODE >>{NOTIFIED}'\n"
     settings += f"notify_timeout = 120\n{shape.settings}"  # longer than a trouble
     if shape.has_check and shape.only_addresses_move:
